@@ -1,4 +1,5 @@
-//! Members of the classic protocol, in a group of either kind. They give up everything before they join.
+//! Consumers that use the classic protocol, in a classic or a consumer group. They rebalance eagerly: they
+//! revoke all partitions before they rejoin.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +16,12 @@ use super::consumers::{REBALANCE_TIMEOUT_MS, ask, some_topics};
 use super::holdings::GROUP;
 use crate::simulation::topics::{ATOMIC, TOPIC, partitions_of};
 
-/// One life of a member.
+/// Runs one member until it leaves or crashes.
 pub(super) async fn live(wire: &Wire, seat: usize, name: Str) {
     let topics = some_topics(wire);
     let wanted = topics.iter().flat_map(|topic| partitions_of(topic)).collect();
     wire.0.holdings.borrow_mut().seats.get_mut(&seat).unwrap().wanted = wanted;
+
     let mut id = Str::default();
     let mut generation = None;
     for attempt in 0.. {
@@ -36,11 +38,13 @@ pub(super) async fn live(wire: &Wire, seat: usize, name: Str) {
                 wire.0.holdings.borrow_mut().give_up(seat, |_| false);
             }
         }
+
         wire.sleep(if generation.is_some() { 700 } else { 100 }).await;
         if wire.fails(40) {
             break;
         }
     }
+
     wire.0.holdings.borrow_mut().give_up(seat, |_| false);
     if wire.below(3) > 0 {
         let leaving = [Leaving { member_id: id, instance_id: None }];
@@ -62,7 +66,7 @@ async fn heartbeat(wire: &Wire, id: Str, generation: i32) -> Result<(), ErrorCod
     answer.await.map(drop)
 }
 
-/// Joins, and takes up its assignment. Returns its generation.
+/// Sends JoinGroup and SyncGroup, and acquires the assigned partitions. Returns the generation.
 async fn rebalance(wire: &Wire, seat: usize, id: &mut Str, join: Join) -> Result<i32, ErrorCode> {
     let join = Join { member_id: id.clone(), ..join };
     let (joined, _) = ask(wire, |shard, turn, reply| shard.join(&GROUP.into(), join, reply, turn)).await?;
@@ -73,6 +77,7 @@ async fn rebalance(wire: &Wire, seat: usize, id: &mut Str, join: Join) -> Result
         refused.error
     })?;
     wire.0.holdings.borrow_mut().seats.get_mut(&seat).unwrap().member_id = id.clone();
+
     let member_id = id.clone();
     let assignments = assign(&members);
     let sync = Sync {
@@ -85,6 +90,7 @@ async fn rebalance(wire: &Wire, seat: usize, id: &mut Str, join: Join) -> Result
     };
     let (synced, sight) =
         ask(wire, |shard, turn, reply| shard.sync(&GROUP.into(), sync, reply, turn)).await?;
+
     let given =
         decode_value::<ConsumerProtocolAssignment>(synced.assignment).unwrap_or_default().assigned_partitions;
     let own = |it: &TopicPartition| {
@@ -116,7 +122,7 @@ fn join(fresh_member_id: Str, topics: &BTreeSet<Str>) -> Join {
     }
 }
 
-/// The leader deals each topic out to its subscribers.
+/// The group leader's assignor: distributes each topic round-robin among its subscribers.
 fn assign(members: &[JoinedMember]) -> BTreeMap<Str, Bytes> {
     let mut given = BTreeMap::<Str, ConsumerProtocolAssignment>::new();
     for topic in [TOPIC, ATOMIC].map(Str::from) {
@@ -128,5 +134,6 @@ fn assign(members: &[JoinedMember]) -> BTreeMap<Str, Bytes> {
             given.entry(member.member_id.clone()).or_default().assigned_partitions.push(one);
         }
     }
+
     given.into_iter().map(|(id, assignment)| (id, encode_value(&assignment, 1).unwrap())).collect()
 }

@@ -1,5 +1,5 @@
-//! Members of one group, of both protocols. They come, change their topics, fall asleep, leave or die, so
-//! the group changes its kind again and again.
+//! The members of one group, with a mix of the classic and the consumer protocol. They join, change their
+//! subscriptions, hang, leave or crash, so the group is converted between the two types repeatedly.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ use crate::simulation::coordinator::only;
 use crate::simulation::topics::{ATOMIC, TOPIC, partitions_of};
 
 const SEATS: usize = 4;
-/// How long a member has to give up partitions, in ms.
+/// The time that a member has to revoke partitions.
 pub(super) const REBALANCE_TIMEOUT_MS: i32 = 5_000;
 
 pub(super) fn start(wire: &Wire) {
@@ -32,6 +32,7 @@ pub(super) fn start(wire: &Wire) {
                 wire.sleep(wire.below(4_000)).await;
                 let name = Str::from(format!("member-{seat}-{life}"));
                 wire.0.holdings.borrow_mut().seats.insert(seat, Seat::default());
+
                 if wire.below(5) < 3 {
                     classic_consumers::live(&wire, seat, name).await;
                 } else {
@@ -43,10 +44,11 @@ pub(super) fn start(wire: &Wire) {
     }
 }
 
-/// Runs a group's work beside its coordinator, which may have gone when it is done.
+/// Runs a group's background work outside the coordinator, which may be unloaded before the work finishes.
 pub(super) async fn work(wire: Wire, coordinator: To, stop: CancellationToken, (id, work): (Str, Work)) {
     wire.sleep(wire.below(300)).await;
     let outcome = work.run();
+
     let report = move |broker: &mut Broker, _| {
         if !stop.is_cancelled() {
             broker.groups.ask::<()>(GROUP, move |shard, turn, _| shard.on_outcome(&id, outcome, turn));
@@ -56,7 +58,7 @@ pub(super) async fn work(wire: Wire, coordinator: To, stop: CancellationToken, (
     let _ = wire.call(coordinator, false, report).await;
 }
 
-/// Asks the coordinator once. The answer comes with the group as the decision left it.
+/// Sends one request to the coordinator. Returns the response and the group's state right after the request.
 pub(super) async fn ask<T: Send + 'static>(
     wire: &Wire,
     request: impl FnOnce(&mut Shard, &mut WriteContext<Shard>, Reply<T>) + Send + 'static,
@@ -72,19 +74,20 @@ pub(super) async fn ask<T: Send + 'static>(
         });
         futures::future::join(answer, sight).map(|(answer, sight)| Ok((answer?, sight?)))
     };
+
     let (answer, sight) = wire.call(To::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await?;
     let counts = wire.0.holdings.borrow_mut().hears(&sight);
     if counts { Ok((answer, sight)) } else { Err(ErrorCode::NetworkException) }
 }
 
-/// One topic or both.
+/// Picks one of the two topics, or both.
 pub(super) fn some_topics(wire: &Wire) -> BTreeSet<Str> {
     let chosen: &[&str] = [&[TOPIC][..], &[ATOMIC], &[TOPIC, ATOMIC], &[TOPIC, ATOMIC]]
         [usize::try_from(wire.below(4)).unwrap()];
     chosen.iter().map(|name| Str::from(*name)).collect()
 }
 
-/// One life of a member of the consumer protocol.
+/// A member that uses the consumer protocol, from its first heartbeat until it leaves or crashes.
 struct Consumer<'a> {
     wire: &'a Wire,
     seat: usize,
@@ -93,11 +96,12 @@ struct Consumer<'a> {
     epoch: i32,
     topics: BTreeSet<Str>,
     is_by_expression: bool,
-    /// After an error it must send everything.
+    /// After an error, the next heartbeat must include all fields.
     is_unsure: bool,
-    /// What it was told last. It takes that up when it has given up the rest.
+    /// The latest assignment, until the member has revoked the partitions that are not part of it.
     told: Option<(Partitions, Sight)>,
-    /// A commit that it sends later: the epoch and partition of then, and the last decision before.
+    /// An offset commit to send later: the member epoch, the partition and the latest request number at the
+    /// time it was prepared.
     delayed: Option<(i32, TopicPartition, u64)>,
 }
 
@@ -125,6 +129,7 @@ impl<'a> Consumer<'a> {
             let rest_ms = self.heartbeat().await;
             self.commit().await;
             self.wire.sleep(if self.wire.fails(60) { 8_000 } else { rest_ms.max(150) }).await;
+
             if self.wire.fails(30) {
                 self.subscribe();
             }
@@ -132,6 +137,7 @@ impl<'a> Consumer<'a> {
                 self.follow();
             }
         }
+
         self.forget();
         if self.wire.below(3) > 0 {
             self.epoch =
@@ -143,13 +149,14 @@ impl<'a> Consumer<'a> {
     fn subscribe(&mut self) {
         (self.topics, self.is_by_expression, self.is_unsure) =
             (some_topics(self.wire), self.wire.below(3) == 0, true);
+
         let mut holdings = self.wire.0.holdings.borrow_mut();
         let seat = holdings.seats.get_mut(&self.seat).unwrap();
         (seat.member_id, seat.wanted) =
             (self.id.clone(), self.topics.iter().flat_map(|it| partitions_of(it)).collect());
     }
 
-    /// Returns how long it rests, in ms.
+    /// Returns the delay until the next heartbeat, in ms.
     async fn heartbeat(&mut self) -> i64 {
         let request = self.request();
         let beat = ask(self.wire, |shard, turn, reply| {
@@ -157,12 +164,13 @@ impl<'a> Consumer<'a> {
             turn.answer(reply, Ok(beat));
         });
         let beat = beat.await;
+
         self.is_unsure = !matches!(beat, Ok((Ok(_), _)));
         match beat {
             Ok((Ok(Beat { epoch, interval_ms, assignment, .. }), sight)) => {
                 self.epoch = epoch;
                 self.told = assignment.map(|it| (it, sight)).or(self.told.take());
-                // It reads what is new at once, so that its next heartbeat says so.
+                // Acquire new partitions immediately, so that the next heartbeat reports them as owned.
                 if let Some((told, sight)) = &self.told {
                     self.wire.0.holdings.borrow_mut().take_up(self.seat, told, sight);
                 }
@@ -181,6 +189,7 @@ impl<'a> Consumer<'a> {
         } else {
             (self.topics.clone(), String::new())
         };
+
         let is_full = self.is_unsure || self.epoch == JOIN_EPOCH;
         Heartbeat {
             member_id: self.id.clone(),
@@ -194,7 +203,7 @@ impl<'a> Consumer<'a> {
         }
     }
 
-    /// Gives up what it was told to.
+    /// Revokes the partitions that are not in the latest assignment.
     fn follow(&mut self) {
         if let Some((told, _)) = self.told.take() {
             self.wire.0.holdings.borrow_mut().give_up(self.seat, |partition| told.contains(partition));
@@ -206,7 +215,7 @@ impl<'a> Consumer<'a> {
         self.wire.0.holdings.borrow_mut().give_up(self.seat, |_| false);
     }
 
-    /// Notes a commit, or sends the one that it has noted some heartbeats ago.
+    /// Prepares an offset commit, or sends the one prepared a few heartbeats ago.
     async fn commit(&mut self) {
         let Some((epoch, partition, decision)) = self.delayed.take_if(|_| self.wire.below(5) == 0) else {
             let holdings = self.wire.0.holdings.borrow();
@@ -214,12 +223,14 @@ impl<'a> Consumer<'a> {
             self.delayed = self.delayed.or(last);
             return;
         };
+
         let has_moved = self.wire.0.holdings.borrow().has_moved(self.seat, &partition, decision);
         let commit = commit_of(self.id.clone(), epoch, partition);
         let fates = ask(self.wire, |shard, turn, reply| {
             let fates = shard.commit(commit, turn);
             turn.answer(reply, only(fates));
         });
+
         if let Ok(((), sight)) = fates.await {
             self.wire.0.holdings.borrow_mut().committed(&self.id, epoch, has_moved, &sight);
         }

@@ -94,6 +94,7 @@ fn add_partition(
     let partition_index = request.topics[0].partitions[0];
     let partitions = [(name.clone(), partition_index)];
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
+
     let decided = broker.transactions.ask("", move |it, turn, reply| {
         it.when_complete(&id.clone(), turn, move |it, turn| {
             let outcome = if verify_only {
@@ -105,6 +106,7 @@ fn add_partition(
             turn.answer(reply, outcome);
         });
     });
+
     decided.map(move |outcome| {
         let partition_error_code = outcome.err().unwrap_or_default().code();
         let row =
@@ -126,5 +128,6 @@ fn share_state<R: StateRequest>(broker: &Broker, request: R) -> impl Future<Outp
         };
         join_all(rows.into_iter().map(row).collect::<Vec<_>>()).map(move |rows| (topic_id, rows))
     };
+
     join_all(topics.into_iter().map(topic).collect::<Vec<_>>()).map(R::response)
 }

@@ -1,7 +1,7 @@
-//! What the members of the consumer group read, by their own account, and what must be true of that.
+//! Tracks which partitions each member of the consumer group believes it owns, and checks the invariants.
 //!
-//! A member that the coordinator has removed reads on until it hears of it. Only then may two members hold
-//! one partition.
+//! A member that the coordinator has removed keeps consuming until it finds out. That is the only case in
+//! which two members may own the same partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,10 @@ use crate::simulation::books::{Books, Violation, ensure};
 
 pub(super) const GROUP: &str = "mixed";
 
-/// The group right after a decision.
+/// The group's state right after the coordinator handled a request.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Sight {
-    /// Rises with each decision.
+    /// Increases with each request.
     number: u64,
     coordinator_epoch: i32,
     is_classic: bool,
@@ -26,13 +26,13 @@ pub(super) struct Sight {
     fault: Option<String>,
 }
 
-/// What one client does.
+/// The state of one client.
 #[derive(Debug, Default)]
 pub(super) struct Seat {
     pub(super) member_id: Str,
-    /// The partitions of its topics.
+    /// All partitions of the subscribed topics.
     pub(super) wanted: Partitions,
-    /// Each with the decision that gave it.
+    /// The owned partitions, each with the group's state when it was assigned.
     held: BTreeMap<TopicPartition, Sight>,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Holdings {
     pub(super) seats: BTreeMap<usize, Seat>,
     pub(super) decisions: u64,
     newest: Sight,
-    /// Who has taken up each partition, and by which decision.
+    /// For each partition, every slot that has acquired it, with the number of the request that assigned it.
     takings: BTreeMap<TopicPartition, Vec<(usize, u64)>>,
     changes_of_kind: u64,
     fault: Option<String>,
@@ -56,6 +56,7 @@ impl Sight {
         let generations =
             classic.iter().flat_map(|it| it.roster().iter().map(|one| (one.id.clone(), it.generation())));
         let twice = consumers.and(classic).map(|_| "the group is of both kinds".to_owned());
+
         Self {
             number,
             coordinator_epoch,
@@ -73,9 +74,10 @@ fn epoch_fault(group: &ConsumerGroup) -> Option<String> {
 }
 
 impl Holdings {
-    /// Whether an answer counts. One from a coordinator that has a successor is taken for lost.
+    /// Records a response. Returns `false` if it comes from a stale coordinator and must be treated as lost.
     pub(super) fn hears(&mut self, sight: &Sight) -> bool {
         self.fault = self.fault.take().or_else(|| sight.fault.clone());
+
         let counts = sight.coordinator_epoch >= self.newest.coordinator_epoch;
         if counts && sight.number > self.newest.number {
             let has_changed = sight.is_classic != self.newest.is_classic && sight.members.len() > 1;
@@ -93,7 +95,7 @@ impl Holdings {
         self.seats.get_mut(&seat).unwrap().held.retain(|partition, _| keeps(partition));
     }
 
-    /// A client begins to read what a decision has given it.
+    /// Records that a client starts consuming its newly assigned partitions.
     pub(super) fn take_up(&mut self, seat: usize, given: &Partitions, sight: &Sight) {
         for partition in given.difference(&self.held(seat)) {
             let own = &self.seats[&seat].member_id;
@@ -105,17 +107,19 @@ impl Holdings {
                     self.fault = Some(format!("{own} and {} both read {partition:?}", other.member_id));
                 }
             }
+
             self.takings.entry(*partition).or_default().push((seat, sight.number));
             self.seats.get_mut(&seat).unwrap().held.insert(*partition, sight.clone());
         }
     }
 
-    /// Whether another client was given the partition after a decision.
+    /// Whether the partition was assigned to another client after the given request.
     pub(super) fn has_moved(&self, seat: usize, partition: &TopicPartition, decision: u64) -> bool {
         self.takings[partition].iter().any(|(taker, number)| *taker != seat && *number > decision)
     }
 
-    /// A commit under `epoch` was taken. `has_moved` if another has had the partition meanwhile.
+    /// Checks a commit that the coordinator accepted in `epoch`. `has_moved` is true if another member has
+    /// owned the partition in the meantime.
     pub(super) fn committed(&mut self, member_id: &Str, epoch: i32, has_moved: bool, sight: &Sight) {
         if sight.members.get(member_id).is_none_or(|newest| has_moved && epoch < *newest) {
             self.fault =
@@ -129,11 +133,13 @@ impl Holdings {
         ensure(is_void || self.fault.is_none(), || self.fault.clone().unwrap_or_default())
     }
 
-    /// What keeps the group from being at rest: each wanted partition has one reader, who wants it.
+    /// Returns the reason if the group has not converged. Each subscribed partition must have exactly one
+    /// owner, which subscribes to it.
     pub(super) fn lack(&self) -> Option<String> {
         let wanted: BTreeSet<_> = self.seats.values().flat_map(|seat| &seat.wanted).collect();
         let mut held: Vec<_> = self.seats.values().flat_map(|seat| seat.held.keys()).collect();
         held.sort_unstable();
+
         let is_own = |seat: &Seat| seat.held.keys().all(|partition| seat.wanted.contains(partition));
         let is_whole = held.iter().eq(&wanted) && self.seats.values().all(is_own);
         (!is_whole).then(|| format!("{GROUP} reads {} partitions and wants {}", held.len(), wanted.len()))

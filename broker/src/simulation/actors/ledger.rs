@@ -1,4 +1,4 @@
-//! What producers did and were told, and what must follow from that.
+//! Records each transaction and the outcome that its producer saw, and checks the logs against that record.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,18 +13,18 @@ use crate::simulation::books::{Books, Violation, ensure};
 use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS};
 use crate::simulation::world::World;
 
-/// What a producer knows of its transaction.
+/// The outcome of a transaction, as its producer knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It has not asked for a commit.
+    /// The producer has not requested a commit.
     Open,
-    /// It has asked for a commit, and was not told.
+    /// The producer requested a commit, but got no confirmation.
     Unknown,
     Committed,
     Aborted,
 }
 
-/// A transaction. Its records and its offset have its number.
+/// A transaction. Its number is both the value of its records and the offset that it commits.
 #[derive(Debug)]
 pub(super) struct Entry {
     id: Str,
@@ -35,7 +35,7 @@ pub(super) struct Entry {
 
 #[derive(Default)]
 pub(super) struct Ledger {
-    /// Producers that still run.
+    /// The number of producers that are still running.
     pub(super) producers: usize,
     entries: Vec<Entry>,
     producer_ids: i64,
@@ -76,11 +76,12 @@ impl Ledger {
         (counters.committed_transactions, counters.aborted_transactions) =
             (count(Fate::Committed), count(Fate::Aborted));
         counters.abandoned_transactions = count(Fate::Open) + count(Fate::Unknown);
+
         let twice = self.given_twice.filter(|_| !is_void(books));
         ensure(twice.is_none(), || format!("{twice:?} is given to two producers"))
     }
 
-    /// The transactions whose producers were told that they are committed.
+    /// The transactions whose commit was acknowledged.
     pub(super) fn committed(&self) -> Vec<i64> {
         (0..)
             .zip(&self.entries)
@@ -89,13 +90,14 @@ impl Ledger {
             .collect()
     }
 
-    /// Each transaction shows wholly or not at all, as its producer was told. Returns the offsets that
-    /// follow.
+    /// Checks that each transaction is either fully visible or not at all, consistent with the outcome that
+    /// its producer saw. Returns the expected committed offset of each group.
     fn check(&self, shown: &BTreeMap<i32, Vec<i64>>) -> Result<BTreeMap<Str, Option<i64>>, Violation> {
         self.check_prefix(shown, &self.committed())
     }
 
-    /// The same for a past moment, when only the `required` transactions were committed for certain.
+    /// Like `check`, for an earlier point in time when only the `required` transactions were known to be
+    /// committed.
     pub(super) fn check_prefix(
         &self,
         shown: &BTreeMap<i32, Vec<i64>>,
@@ -113,6 +115,7 @@ impl Ledger {
                 Fate::Open | Fate::Aborted => places.is_empty(),
             };
             ensure(is_right, || format!("transaction {number} shows in {places:?}: {entry:?}"))?;
+
             let offset = offsets.entry(entry.id.clone()).or_insert(None);
             *offset = Some(number).filter(|_| entry.has_offset && !places.is_empty()).or(*offset);
         }
@@ -120,19 +123,21 @@ impl Ledger {
     }
 }
 
-/// Whether a partition that transactions need has lost what was acknowledged. Nothing is promised then.
+/// Whether a partition that transactions depend on may have lost acknowledged records. In that case the
+/// transaction guarantees are not checked.
 pub(super) fn is_void(books: &Books) -> bool {
     let has_lost_records = (0..ATOMIC_PARTITIONS).any(|index| books.is_part_void(ATOMIC, index));
     has_lost_records || books.is_void(OFFSETS_TOPIC) || books.is_void(TRANSACTIONS_TOPIC)
 }
 
 impl World {
-    /// What keeps transactions from being over, once the faults are.
+    /// Returns the reason if transactions have not all completed after the faults have ended.
     pub(in crate::simulation) fn transactions_lack(&self) -> Option<String> {
         let wire = self.client.actors.wire.as_ref().filter(|_| !is_void(&self.books))?;
         if wire.0.ledger.borrow().producers > 0 || !wire.0.requests.borrow().is_empty() {
             return Some("producers still run".to_owned());
         }
+
         for partition in self.brokers().flat_map(|broker| broker.partitions.all()) {
             let stable = partition.last_stable_offset();
             let end = partition.log_end_offset();
@@ -151,6 +156,7 @@ impl World {
                 return Some(format!("{} is stable up to {stable} of {end}", partition.name()));
             }
         }
+
         match self.brokers().find_map(|broker| broker.transactions.machine("")) {
             None => Some("nobody coordinates transactions".to_owned()),
             Some(machine) => {
@@ -159,11 +165,12 @@ impl World {
         }
     }
 
-    /// Compares every replica, and the groups, with what producers were told.
+    /// Compares every replica and the committed offsets with the outcomes that the producers saw.
     pub(in crate::simulation) fn check_transactions(&mut self) -> Result<(), Violation> {
         let Some(wire) = self.client.actors.wire.as_ref().filter(|_| !is_void(&self.books)) else {
             return Ok(());
         };
+
         self.books.counters.compared_ledgers += 1;
         let mut shown = BTreeMap::new();
         for index in 0..ATOMIC_PARTITIONS {
@@ -173,6 +180,7 @@ impl World {
                 ensure(*first == own, || format!("replicas of {ATOMIC}-{index} show {first:?} and {own:?}"))?;
             }
         }
+
         for (group, expected) in wire.0.ledger.borrow().check(&shown)? {
             let found = self.brokers().find_map(|broker| broker.groups.committed(&group, &ATOMIC.into(), 0));
             ensure(found.is_none_or(|found| found == expected), || {
@@ -183,11 +191,13 @@ impl World {
     }
 }
 
-/// The numbers that a consumer reads, as clients filter. The epochs of a producer never fall on the way.
+/// Returns the transaction numbers that a `read_committed` consumer sees. Also checks that no producer's
+/// epoch decreases along the log.
 fn read_committed(partition: &Partition) -> Result<Vec<i64>, Violation> {
     let mut shown = Vec::new();
     let mut epochs = BTreeMap::new();
     let mut next = partition.log_start_offset();
+
     while next < partition.last_stable_offset() {
         let read =
             partition.read(next, 700, Isolation::ReadCommitted, true).map_err(|error| error.to_string())?;
@@ -195,6 +205,7 @@ fn read_committed(partition: &Partition) -> Result<Vec<i64>, Violation> {
         if records.is_empty() {
             break;
         }
+
         for batch in batches(&records).map(Result::unwrap) {
             let header = &batch.header;
             next = ottla_log::Offset(header.next_offset());
@@ -202,6 +213,7 @@ fn read_committed(partition: &Partition) -> Result<Vec<i64>, Violation> {
             ensure(before <= Some(header.producer_epoch), || {
                 format!("an epoch falls before {next} in {}", partition.name())
             })?;
+
             let covers = |it: &ottla_log::AbortedTxn| {
                 (it.first_offset.0..=it.last_offset.0).contains(&header.base_offset)
             };

@@ -68,6 +68,7 @@ pub(super) async fn write_markers(
         }
         markers.write(marker, partitions).await
     };
+
     let outcome = match select(pin!(writing), pin!(wire.sleep(SLOW_MARKERS_MS))).await {
         Either::Left((outcome, _)) => outcome,
         Either::Right(((), writing)) => {
@@ -77,8 +78,10 @@ pub(super) async fn write_markers(
             writing.await
         }
     };
+
     let are_written = outcome.is_ok();
     tracing::info!(at = wire.0.now.get(), %id, ?marker, are_written, "a coordinator has sent its markers");
+
     loop {
         let id = id.clone();
         let stop = stop.clone();
@@ -145,6 +148,7 @@ async fn carry(wire: Wire, from: i32, request: EncodedRequest, reply: oneshot::S
     if is_remote && !is_idempotent(&request) && wire.fails(4) {
         return wire.0.held_markers.borrow_mut().push((from, request));
     }
+
     let is_reset = is_remote && wire.fails(15);
     if is_remote && (is_reset || is_idempotent(&request)) && wire.fails(15) {
         deliver_later(&wire, from, request.clone());
@@ -153,6 +157,7 @@ async fn carry(wire: Wire, from: i32, request: EncodedRequest, reply: oneshot::S
         deliver_later(&wire, from, request);
         return wire.sleep(wire.below(150)).await;
     }
+
     if is_remote && wire.fails(8) {
         wire.sleep(wire.below(300)).await;
     }
@@ -194,6 +199,7 @@ async fn deliver(wire: &Wire, from: i32, request: EncodedRequest) -> Option<Byte
     let link = To::Link(from, request.to);
     let is_remote = from != request.to;
     let own = wire.clone();
+
     let handle = move |broker: &mut Broker, _| {
         for marker in markers_of(&request) {
             tracing::info!(at = own.0.now.get(), from, to = request.to, ?marker, "a marker arrives");

@@ -1,13 +1,13 @@
-//! Transactions and a consumer group over the whole cluster.
+//! Simulated clients that run transactions and group protocols against the whole cluster.
 //!
-//! - `producers` write transactions, and at the end `ledger` compares what they were told with what every
-//!   replica shows. `stable_offsets` looks for a coordinator that answers after it was replaced.
-//! - `consumers` and `classic_consumers` share a group. `holdings` watches who reads what.
-//! - Other worlds have the `threads` of a streams group and the `queue` of a share group instead.
+//! - `producers` write transactions. At the end, `ledger` compares the outcomes that they saw with the
+//!   contents of every replica. `stable_offsets` detects a coordinator that still responds after it was
+//!   replaced.
+//! - `consumers` and `classic_consumers` share a group. `ownership` tracks the owner of each partition.
+//! - Other scenarios run the `threads` of a streams group and the `queue` of a share group instead.
 //!
-//! All these actors are futures. Their requests go through a [`Wire`], which delays and loses them, and
-//! delivers some long after their sender has given up. `links` carries the requests between brokers to their
-//! `handlers`.
+//! All actors are futures. Their requests go through a [`Wire`], which delays and drops them, and delivers
+//! some long after the sender has timed out. `links` delivers inter-broker requests to their `handlers`.
 
 mod backup;
 mod classic_consumers;
@@ -46,10 +46,8 @@ use holdings::{GROUP, Holdings};
 use ledger::Ledger;
 use links::SenderRuntime;
 
-/// How long a sender waits for an answer, in ms.
 const RESPONSE_TIMEOUT_MS: i64 = 2_000;
 
-/// The actors of a world.
 #[derive(Default)]
 pub(super) struct Actors {
     wire: Option<Wire>,
@@ -58,14 +56,14 @@ pub(super) struct Actors {
     backups: Option<Rc<RefCell<backup::Backups>>>,
 }
 
-/// Where a request goes.
+/// The destination of a request.
 #[derive(Clone)]
 enum To {
-    /// To the leader of a partition, or now and then to any node.
+    /// The leader of a partition or, occasionally, a random node.
     Leader(Str, i32),
-    /// To a node, while it has this life.
+    /// The node at this index, as long as it runs this incarnation.
     Node(usize, u64),
-    /// To the broker with this id.
+    /// The broker with this ID.
     Broker(i32),
     /// From one broker to another, unless the link between them is cut.
     Link(i32, i32),
@@ -85,15 +83,15 @@ struct Shared {
     threads: RefCell<threads::Threads>,
     queue: RefCell<queue::Queue>,
     stale_read: RefCell<Option<String>>,
-    /// The leader epoch that a transaction coordinator knew when its marker was refused.
+    /// The leader epoch that a transaction coordinator knew when its marker was rejected.
     fenced_in_epoch: Cell<Option<i32>>,
     /// The node of a transaction coordinator whose markers are slow.
     waits_for_markers: Cell<Option<usize>>,
-    /// With their senders.
+    /// Delayed WriteTxnMarkers requests, each with the ID of its sender.
     held_markers: RefCell<Vec<(i32, EncodedRequest)>>,
 }
 
-/// What connects actors with the world.
+/// The actors' handle to the simulation: network, clock and random numbers.
 #[derive(Clone)]
 struct Wire(Rc<Shared>);
 
@@ -102,7 +100,7 @@ impl Wire {
         below(&mut self.0.rng.borrow_mut(), bound)
     }
 
-    /// Whether something goes wrong that does so once in `n` times.
+    /// Returns true with a probability of 1 in `n` while faults are enabled.
     fn fails(&self, n: usize) -> bool {
         self.0.is_faulty.get() && self.below(n) == 0
     }
@@ -116,7 +114,7 @@ impl Wire {
         poll_fn(|_| if self.0.now.get() >= until { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
-    /// Has the coordinator of the groups decide, once.
+    /// Runs an operation on the group coordinator, without retries.
     async fn decide<T: Send + 'static>(
         &self,
         decision: impl FnOnce(&mut Shard, &mut WriteContext<Shard>) -> T + Send + 'static,
@@ -130,7 +128,7 @@ impl Wire {
         self.call(To::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await
     }
 
-    /// Has `handle` run on a broker. A request that `may_be_late` can arrive after its sender has gone on.
+    /// Runs `handle` on a broker. If `may_be_late`, the request can arrive after its sender has timed out.
     async fn call<T: 'static, F: Future<Output = Result<T, ErrorCode>> + 'static>(
         &self,
         to: To,
@@ -138,16 +136,18 @@ impl Wire {
         handle: impl FnOnce(&mut Broker, To) -> F + 'static,
     ) -> Result<T, ErrorCode> {
         let (reply, answer) = Reply::new();
-        // Only a request that is late meets that broken rule.
+        // Only late requests expose missing verification, so that scenario gets more of them.
         let is_late = may_be_late && self.fails(if self.0.broken == Broken::NoVerification { 4 } else { 30 });
         let delay = if is_late { RESPONSE_TIMEOUT_MS + self.below(1_500) } else { 0 };
         let is_unanswered = self.fails(40);
+
         let handler: Handler = Box::new(move |broker, here| {
             let answered = handle(broker, here);
             answered
                 .map(move |it| reply.send(if is_unanswered { Err(ErrorCode::NetworkException) } else { it }))
                 .boxed_local()
         });
+
         self.0.requests.borrow_mut().push((self.0.now.get() + delay, to, handler));
         match select(answer, Box::pin(self.sleep(RESPONSE_TIMEOUT_MS))).await {
             Either::Left((answer, _)) => answer,
@@ -163,7 +163,7 @@ impl Actors {
 }
 
 impl Drop for Actors {
-    /// What waits on the wire holds the wire.
+    /// Breaks a reference cycle: queued requests and actors own a clone of the `Wire`.
     fn drop(&mut self) {
         if let Some(wire) = &self.wire {
             drop((wire.0.requests.take(), wire.0.spawned.take()));
@@ -172,23 +172,27 @@ impl Drop for Actors {
 }
 
 impl World {
-    /// Lets all actors go on as far as they can.
+    /// Runs all actors until none can make progress.
     pub(super) fn let_actors_go_on(&mut self) -> Result<(), Violation> {
         let wire = self.wire();
         wire.0.now.set(self.now);
         wire.0.is_faulty.set(self.faulty);
+
         let senders =
             Rc::clone(self.client.actors.senders.get_or_insert_with(|| SenderRuntime::new().into()));
         let _context = senders.runtime.enter();
         senders.run_until(self.now);
+
         loop {
             self.carry_out_commands(&wire)?;
             let actors = &mut self.client.actors.running;
             actors.append(&mut wire.0.spawned.borrow_mut());
             actors.retain_mut(|actor| heard(actor).is_none());
+
             senders.run_until(self.now);
             self.collect_requests(&wire);
             self.serve_backups(&wire)?;
+
             let due: Vec<_> =
                 wire.0.requests.borrow_mut().extract_if(.., |(at, ..)| *at <= self.now).collect();
             if due.is_empty() && wire.0.spawned.borrow().is_empty() {
@@ -196,25 +200,27 @@ impl World {
                 wire.0.holdings.borrow().report(&mut self.books, is_void)?;
                 wire.0.threads.borrow().report(&mut self.books, is_void)?;
                 wire.0.queue.borrow().report(&mut self.books, is_void)?;
+
                 self.check_coordinator_not_fenced(&wire)?;
                 let stale_read = wire.0.stale_read.take();
                 ensure(is_void || stale_read.is_none(), || stale_read.unwrap_or_default())?;
                 return wire.0.ledger.borrow_mut().report(&mut self.books);
             }
+
             for (_, to, handler) in due {
                 self.handle(&wire, to, handler)?;
             }
         }
     }
 
-    /// What keeps the consumer group from being at rest, or from being what its log adds up to.
+    /// Returns the reason if the consumer group has not converged, or differs from a replay of its log.
     pub(super) fn consumers_lack(&self) -> Option<String> {
         let wire = self.client.actors.wire.as_ref().filter(|_| !self.books.is_void(OFFSETS_TOPIC))?;
         let lack = wire.0.holdings.borrow().lack();
         lack.or_else(|| self.differs_from_replay::<Consumer>())
     }
 
-    /// The same of the share group and the streams group.
+    /// Like `consumers_unconverged`, for the share group and the streams group.
     pub(super) fn sharing_lack(&self) -> Option<String> {
         let wire = self
             .client
@@ -242,6 +248,7 @@ impl World {
         if let Some(wire) = &self.client.actors.wire {
             return wire.clone();
         }
+
         let (now, is_faulty, requests, spawned, ledger, holdings, threads, queue) = Default::default();
         let rng = RefCell::new(Rng::new(self.rng.below(1 << 30) as u64));
         let wire = Wire(Rc::new(Shared {
@@ -260,6 +267,7 @@ impl World {
             waits_for_markers: Cell::default(),
             held_markers: RefCell::default(),
         }));
+
         if self.settings.broken == Broken::NoSharingRule {
             threads::start(&wire);
             queue::start(&wire);
@@ -268,6 +276,7 @@ impl World {
             consumers::start(&wire);
             stable_offsets::start(&wire, i32::try_from(self.nodes.len()).unwrap());
         }
+
         self.client.actors.backups =
             (self.settings.broken == Broken::NothingWithBackup).then(|| backup::start(&wire));
         self.client.actors.wire.insert(wire).clone()
@@ -285,6 +294,7 @@ impl World {
                 wire.spawn(stop.run_until_cancelled_owned(sender).map(drop));
             }
         }
+
         let waiting = wire.0.waits_for_markers.take();
         waiting.filter(|_| wire.fails(2)).map_or(Ok(()), |at| self.hand_over_and_back(at))
     }
@@ -300,20 +310,23 @@ impl World {
                 self.nodes.iter().position(|node| Some(node.id) == leader)
             }
         };
+
         if let Some(until) = found.map(|at| self.nodes[at].paused_until).filter(|until| *until > self.now)
             && matches!(to, To::Link(..))
         {
-            // It waits in the socket of the paused broker.
+            // The request waits in the socket buffer of the paused broker.
             wire.0.requests.borrow_mut().push((until, to, handler));
             return Ok(());
         }
+
         let Some(at) = found.filter(|at| self.nodes[*at].paused_until <= self.now) else { return Ok(()) };
         let node = &mut self.nodes[at];
         node.set_clock(self.now);
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
+
         let handled = handler(broker, To::Node(at, node.life));
         let wire = wire.clone();
-        // A handler holds its partition, which must not outlive its node for long.
+        // A handler keeps its partition alive, and a partition must not outlive its node for long.
         wire.clone()
             .spawn(async move { drop(select(handled, Box::pin(wire.sleep(RESPONSE_TIMEOUT_MS))).await) });
         self.touch(at)

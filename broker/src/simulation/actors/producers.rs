@@ -1,4 +1,4 @@
-//! Transactional producers of both versions, and the steps that brokers take for them.
+//! Transactional producers for transaction versions 1 and 2, and the broker-side handling of their requests.
 
 use std::future::ready;
 
@@ -25,7 +25,8 @@ use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, DELETED};
 
 const TIMEOUT_MS: i32 = 6_000;
 
-/// Two producers have an id of their own. A third takes over one of these now and then.
+/// Starts two producers with distinct transactional IDs, and a third that occasionally fences one of them by
+/// reusing its ID.
 pub(super) fn start(wire: &Wire) {
     for (id, version, rest_ms) in
         [("one", Version::One, 300), ("two", Version::Two, 300), ("two", Version::Two, 9_000)]
@@ -33,6 +34,7 @@ pub(super) fn start(wire: &Wire) {
         let wire = wire.clone();
         let id = Str::from(id);
         wire.0.ledger.borrow_mut().producers += 1;
+
         wire.clone().spawn(async move {
             while wire.0.is_faulty.get() {
                 wire.sleep(50 + wire.below(rest_ms)).await;
@@ -43,7 +45,7 @@ pub(super) fn start(wire: &Wire) {
     }
 }
 
-/// One life of a producer.
+/// A producer session, which starts with InitProducerId.
 #[derive(Clone)]
 struct Instance {
     wire: Wire,
@@ -53,30 +55,34 @@ struct Instance {
 }
 
 impl Instance {
-    /// Writes transactions until it is fenced, loses track, or dies.
+    /// Writes transactions until the producer is fenced, cannot determine an outcome, or crashes.
     async fn live(wire: &Wire, id: &Str, version: Version) -> Result<(), ErrorCode> {
         let fresh = wire.0.ledger.borrow_mut().fresh_producer_id();
         let init = move |it: &mut Transactions, id: &Str, turn: &mut _| {
             it.init(id, TIMEOUT_MS, None, Some(fresh), turn)
         };
         let producer = coordinate(wire, id, false, init).await?;
+
         let mut this = Self { wire: wire.clone(), id: id.clone(), version, producer };
         let mut sequences = [0; 2];
         wire.0.ledger.borrow_mut().given(producer);
+
         while wire.0.is_faulty.get() {
             wire.sleep(wire.below(200)).await;
             let number = wire.0.ledger.borrow_mut().begin(id);
             let written = this.write(number, &mut sequences).await;
             tracing::info!(at = wire.0.now.get(), %id, number, ?written, "a transaction is written");
+
             if version == Version::One {
                 links::deliver_held_markers(wire).await;
             }
             if wire.fails(15) || !wire.0.is_faulty.get() {
                 return Ok(());
             }
+
             let next = this.end(number, written.is_ok() && !wire.fails(4)).await?;
             match version {
-                // Only a new epoch keeps a batch that may still arrive out of the next transaction.
+                // Only an epoch bump keeps a delayed batch out of the next transaction.
                 Version::One => written?,
                 Version::Two => (this.producer, sequences) = (wire.0.ledger.borrow_mut().given(next), [0; 2]),
             }
@@ -91,18 +97,22 @@ impl Instance {
             if self.wire.fails(40) {
                 self.wire.sleep(i64::from(TIMEOUT_MS) + 2_000).await;
             }
+
             let mut batch = BatchBuilder::new(0)
                 .producer(self.producer.id, self.producer.epoch, *sequence)
                 .transactional(true);
             let value = Some(Bytes::from(number.to_string()));
             batch.push(Record { timestamp: clock::now().0, key: value.clone(), value, ..Record::default() });
+
             self.send((ATOMIC.into(), index), *sequence, Payload::Batch(batch.build())).await?;
             self.wire.0.ledger.borrow_mut().of(number).partitions.insert(index);
             *sequence += 1;
         }
+
         if self.wire.fails(10) {
             self.add((DELETED.into(), 0)).await?;
         }
+
         if self.wire.below(2) == 0 {
             self.send((OFFSETS_TOPIC.into(), 0), NO_SEQUENCE, Payload::Offset(number)).await?;
             self.wire.0.ledger.borrow_mut().of(number).has_offset = true;
@@ -113,22 +123,27 @@ impl Instance {
     async fn end(&self, number: i64, commit: bool) -> Result<Producer, ErrorCode> {
         let note = |fate| self.wire.0.ledger.borrow_mut().of(number).fate = fate;
         note(if commit { Fate::Unknown } else { Fate::Open });
+
         let producer = self.producer;
         let how = (commit, self.version);
-        // In version 1 nothing tells a late EndTxn from that of the next transaction.
+        // In version 1, a delayed EndTxn is indistinguishable from the next transaction's EndTxn.
         let may_be_late = self.version == Version::Two || self.wire.0.broken == Broken::LateEnd;
         let end = move |it: &mut Transactions, id: &Str, turn: &mut _| it.end(id, producer, how, None, turn);
         let next = coordinate(&self.wire, &self.id, may_be_late, end).await?;
+
         note(if commit { Fate::Committed } else { Fate::Aborted });
         Ok(next)
     }
 
-    /// Produce or TxnOffsetCommit. A client of version 1 adds the partition first.
+    /// Sends Produce or TxnOffsetCommit. In version 1, the client first adds the partition to the
+    /// transaction.
     async fn send(&self, partition: (Str, i32), sequence: i32, payload: Payload) -> Result<(), ErrorCode> {
         if self.version == Version::One {
             self.add(partition.clone()).await?;
         }
-        // Offsets have no sequence. In version 1 a late first attempt would join a later transaction.
+
+        // Offset commits have no sequence number. In version 1, a delayed first attempt would become part of
+        // a later transaction.
         let may_repeat = self.version == Version::Two || matches!(payload, Payload::Batch(_));
         for _ in 0..if may_repeat { 8 } else { 1 } {
             match self.attempt(partition.clone(), sequence, payload.clone()).await {
@@ -152,6 +167,7 @@ impl Instance {
             let guard = found.and_then(|it| {
                 it.begin_verification(id, epoch, sequence, adds, clock::now()).map_err(|it| it.code())
             });
+
             let verifier = std::sync::Arc::clone(&broker.senders.verifier);
             async move {
                 let guard = guard?;
@@ -162,6 +178,7 @@ impl Instance {
                 wire.call(here, true, move |broker, _| this.append(broker, partition.1, guard, payload)).await
             }
         };
+
         self.wire.call(to, true, serve).await
     }
 
@@ -184,6 +201,7 @@ impl Instance {
             }
             Payload::Offset(offset) => offset,
         };
+
         let partition = CommitPartition {
             topic: ATOMIC.into(),
             topic_id: Uuid::ZERO,
@@ -201,6 +219,7 @@ impl Instance {
             knows_consumer_groups: false,
             partitions: vec![partition],
         };
+
         let writer = Writer { producer_id: self.producer.id, producer_epoch: self.producer.epoch, guard };
         let fates = broker.groups.ask(&self.id, move |shard, turn, reply| {
             turn.in_transaction(writer);
@@ -219,7 +238,7 @@ enum Payload {
 
 type Replicated = LocalBoxFuture<'static, Result<(), ErrorCode>>;
 
-/// Asks the coordinator, again while clients would.
+/// Runs an operation on the transaction coordinator, and retries on the same errors as real clients.
 async fn coordinate<T: Send + 'static>(
     wire: &Wire,
     id: &Str,
@@ -241,6 +260,7 @@ async fn coordinate<T: Send + 'static>(
                 turn.answer(reply, answer);
             });
         };
+
         let to = To::Leader(TRANSACTIONS_TOPIC.into(), 0);
         match wire.call(to, may_be_late, |broker, _| broker.transactions.ask("", decide)).await {
             Err(error) if error.is_retriable() || error == ErrorCode::ConcurrentTransactions => {
@@ -261,6 +281,7 @@ fn replicated(
     let Some(partition) = broker.partitions.find(topic, index) else {
         return ready(Err(ErrorCode::NotLeaderOrFollower)).boxed_local();
     };
+
     let appended = append(&partition);
     let wait = async move {
         let appended = appended?;

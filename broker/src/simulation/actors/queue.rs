@@ -1,8 +1,8 @@
-//! A share group that works off two partitions. Their leaders change, and former ones serve on until they are
-//! fenced. Members accept, release and reject records, sleep past their locks, and die.
+//! A share group that consumes two partitions. Their leaders change, and stale leaders keep serving until
+//! they are fenced. Members accept, release and reject records, let their locks expire, and crash.
 //!
-//! The group and the states are the cluster's. The leaders are [`SharePartition`]s over records that are only
-//! counted.
+//! The group and the share state live in the cluster's coordinators. The leaders are modeled as
+//! [`SharePartition`]s over offsets, without real records.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ use crate::simulation::topics::{ATOMIC, partitions_of};
 
 const GROUP: &str = "queue";
 const MEMBERS: usize = 5;
-/// Each partition has so many records, in batches of five.
+/// The number of records per partition, in batches of five.
 const RECORDS: i64 = 300;
 const LIMITS: Limits = Limits {
     deliveries: 3,
@@ -43,12 +43,12 @@ const LIMITS: Limits = Limits {
     copies_dead_letters: false,
 };
 
-/// A state as one leader has loaded it.
+/// The share partition state that one leader has loaded.
 #[derive(Debug)]
 struct Leader {
     epochs: (i32, i32),
     records: SharePartition,
-    /// Who holds each record until when, by the members' own account.
+    /// The member that believes it has locked each record, and when the lock expires.
     holders: BTreeMap<i64, (Str, i64)>,
 }
 
@@ -57,10 +57,10 @@ struct Line {
     /// The newest is last.
     leaders: Vec<Rc<RefCell<Leader>>>,
     epoch: i32,
-    /// The greatest start offset that a write has confirmed.
+    /// The highest start offset of an acknowledged state write.
     stored_start: i64,
     delivered: BTreeMap<i64, u64>,
-    /// Under which leader epoch the acceptance of each record was answered.
+    /// For each accepted record, the leader epoch in which the acceptance was confirmed.
     accepted: BTreeMap<i64, i32>,
 }
 
@@ -79,11 +79,13 @@ impl Queue {
         books.counters.finished_records = self.lines.values().map(|it| it.stored_start.unsigned_abs()).sum();
         let counts = self.lines.values().flat_map(|it| it.delivered.values());
         books.counters.redeliveries = counts.map(|count| count - 1).sum();
+
         let is_void = is_void || books.is_void(SHARE_STATE_TOPIC);
         ensure(is_void || self.fault.is_none(), || self.fault.clone().unwrap_or_default())
     }
 
-    /// What is left to do: every record is done, and none without a delivery.
+    /// Returns the reason if the group has not converged. Every record must be finished, and must have been
+    /// delivered at least once.
     pub(super) fn lack(&self, books: &Books) -> Option<String> {
         let is_done =
             |line: &Line| line.stored_start == RECORDS && (0..RECORDS).eq(line.delivered.keys().copied());
@@ -122,6 +124,7 @@ async fn live(wire: &Wire, id: Str) {
             Ok(Err(_)) => epoch = JOIN_EPOCH,
             Err(_) => {}
         }
+
         for at in &assigned {
             work(wire, &id, *at).await;
         }
@@ -137,11 +140,12 @@ async fn initialise(wire: Wire, asked: Initialisation) {
         wire.decide(move |shard, turn| shard.on_initialised(&GROUP.into(), &asked, has_worked, turn)).await;
 }
 
-/// Fetches from a leader, and acknowledges what it has given.
+/// Fetches records from a leader and acknowledges them.
 async fn work(wire: &Wire, id: &Str, at: TopicPartition) -> Option<()> {
     let leader = leader(wire, at).await?;
     let acquired = acquire(wire, id, at, &mut leader.borrow_mut());
     wire.sleep(if wire.fails(15) { 4_000 } else { wire.below(50) }).await;
+
     let kinds = [Acknowledgement::Release, Acknowledgement::Reject];
     let value = if wire.fails(3) { kinds[usize::from(wire.fails(5))] } else { Acknowledgement::Accept };
     let offsets = || acquired.iter().flat_map(|span| span.first..=span.last);
@@ -154,6 +158,7 @@ async fn work(wire: &Wire, id: &Str, at: TopicPartition) -> Option<()> {
             .records
             .acknowledge(id, &Vec::from_iter(acquired.iter().map(|it| it.with(value))), &LIMITS, now)
             .ok()?;
+
         for offset in offsets().filter(|offset| *offset >= start) {
             let is_own = leader.holders.remove(&offset).is_some_and(|(holder, _)| holder == *id);
             wire.0
@@ -161,12 +166,15 @@ async fn work(wire: &Wire, id: &Str, at: TopicPartition) -> Option<()> {
                 .borrow_mut()
                 .check(is_own, || format!("{id} acknowledges {offset}, which it does not hold"));
         }
+
         let (version, stored) = leader.records.versions();
         (stored < version).then(|| (leader.epochs, leader.records.update()))?
     };
+
     let version = update.version;
     let start = update.start;
     let written = ask(wire, broker_of(epochs.0), async |it| it.write(&key(at), epochs, &update).await).await;
+
     let mut queue = wire.0.queue.borrow_mut();
     let line = queue.lines.get_mut(&at)?;
     match written {
@@ -186,6 +194,7 @@ fn acquire(wire: &Wire, id: &Str, at: TopicPartition, leader: &mut Leader) -> Ve
     let mut queue = wire.0.queue.borrow_mut();
     leader.records.expire(&LIMITS, now);
     let Some(from) = leader.records.next_offset(&LIMITS) else { return Vec::new() };
+
     let batches: Vec<_> = (from / 5..RECORDS / 5)
         .take(6)
         .map(|it| Span { first: it * 5, last: it * 5 + 4, value: true })
@@ -197,21 +206,24 @@ fn acquire(wire: &Wire, id: &Str, at: TopicPartition, leader: &mut Leader) -> Ve
         range_size: 5,
     };
     let acquired = leader.records.acquire(&wish, from, &batches, &LIMITS, now);
+
     for (offset, count) in
         acquired.iter().flat_map(|it| (it.first..=it.last).map(|offset| (offset, it.value)))
     {
         let before = leader.holders.insert(offset, (id.clone(), now + i64::from(LIMITS.lock_ms)));
         queue.check(before.is_none_or(|(_, until)| until <= now), || format!("{offset} has two holders"));
         queue.check(count <= LIMITS.deliveries, || format!("{offset} is delivered {count} times"));
-        // A former leader cannot know what its successor has answered.
+        // A stale leader cannot know which records were accepted through its successor.
         let is_open = queue.lines[&at].accepted.get(&offset).is_none_or(|epoch| leader.epochs.0 < *epoch);
         queue.check(is_open, || format!("{offset} comes back after it was accepted"));
         *queue.lines.get_mut(&at).unwrap().delivered.entry(offset).or_default() += 1;
     }
+
     acquired
 }
 
-/// The leader that a member asks: now and then a former one, or a new one that has to load the state.
+/// Picks the leader for a member's request. Occasionally that is a stale leader, or a new one that must first
+/// load the state.
 async fn leader(wire: &Wire, at: TopicPartition) -> Option<Rc<RefCell<Leader>>> {
     let (epoch, known_start) = {
         let mut queue = wire.0.queue.borrow_mut();
@@ -220,13 +232,16 @@ async fn leader(wire: &Wire, at: TopicPartition) -> Option<Rc<RefCell<Leader>>> 
         if found.is_some() && !wire.fails(20) {
             return found.cloned();
         }
+
         line.epoch += 1;
         (line.epoch, line.stored_start)
     };
+
     let stored = ask(wire, broker_of(epoch), async |it| it.read(&key(at), epoch).await).await.ok()?;
     let start = stored.start_offset.max(0);
     let mut queue = wire.0.queue.borrow_mut();
     queue.check(start >= known_start, || format!("the start offset falls from {known_start} to {start}"));
+
     let records = SharePartition::new(start, &state_batches!(stored.state_batches));
     let leader = Rc::new(RefCell::new(Leader {
         epochs: (epoch, stored.state_epoch),
@@ -237,7 +252,7 @@ async fn leader(wire: &Wire, at: TopicPartition) -> Option<Rc<RefCell<Leader>>> 
     Some(leader)
 }
 
-/// Asks the share coordinator through the persister of the broker that `to` names.
+/// Calls the share coordinator through the persister of broker `to`.
 async fn ask<T>(
     wire: &Wire,
     to: To,
@@ -245,7 +260,7 @@ async fn ask<T>(
 ) -> Result<T, ErrorCode> {
     let find = |broker: &mut Broker, _| ready(Ok(Arc::clone(&broker.senders.persister)));
     let persister = wire.call(to, false, find).await?;
-    // The broker may die meanwhile.
+    // The broker may crash during the call.
     match select(pin!(request(&persister)), pin!(wire.sleep(3 * RESPONSE_TIMEOUT_MS))).await {
         Either::Left((answer, _)) => answer,
         Either::Right(_) => Err(ErrorCode::NetworkException),

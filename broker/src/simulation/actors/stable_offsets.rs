@@ -24,6 +24,7 @@ pub(super) fn start(wire: &Wire, brokers: i32) {
             if only(committed.flatten()).is_err() {
                 continue;
             }
+
             let answers = join_all((1..=brokers).map(|id| fetch(&wire, id))).await;
             if let Some(old) = answers.into_iter().flatten().find(|it| *it < Some(offset)) {
                 let violation = format!("the stable offset is {old:?} after {offset} was committed");
@@ -56,6 +57,7 @@ async fn fetch(wire: &Wire, broker: i32) -> Result<Option<i64>, ErrorCode> {
         let read = broker.groups.ask(GROUP, |shard, turn, reply| {
             turn.answer(reply, Ok(shard.committed(&GROUP.into(), &TOPIC.into(), 0).map(|it| it.offset)));
         });
+
         async move {
             let offset = read.await?;
             if confirms {
@@ -64,5 +66,6 @@ async fn fetch(wire: &Wire, broker: i32) -> Result<Option<i64>, ErrorCode> {
             Ok(offset)
         }
     };
+
     wire.call(To::Broker(broker), false, handle).await
 }

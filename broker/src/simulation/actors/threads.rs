@@ -1,7 +1,7 @@
-//! The threads of two processes in one streams group. They come, fall asleep, leave or die.
+//! The stream threads of two processes in one streams group. They join, hang, leave or crash.
 //!
-//! By their own account, no task is active twice and no process has a task twice. A thread that the
-//! coordinator has removed runs on until it hears of it; only then may that be.
+//! From the threads' point of view, no task may be active twice, and no process may own a task twice. The
+//! only exception is a thread that the coordinator has removed, which keeps running until it finds out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,17 +19,17 @@ use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, PARTITIONS, TOPIC};
 const GROUP: &str = "application";
 const SEATS: usize = 4;
 
-/// The group right after a decision.
+/// The group's state right after the coordinator handled a request.
 #[derive(Debug, Clone, Default)]
 struct Sight {
-    /// The coordinator's epoch and the time: later decisions have more.
+    /// The coordinator epoch and the time, which order the snapshots.
     order: (i32, i64),
     members: BTreeSet<Str>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Threads {
-    /// The id of each seat's thread, and its tasks with the decisions that gave them.
+    /// For each slot, the thread's member ID and its tasks, each with the group's state when it was assigned.
     seats: BTreeMap<usize, (Str, BTreeMap<Task, Sight>)>,
     taken: u64,
     fault: Option<String>,
@@ -60,6 +60,7 @@ impl Threads {
                     }
                 }
             }
+
             let held = &mut self.seats.get_mut(&seat).unwrap().1;
             // A task changes its role in place.
             held.retain(|it, _| it.id != task.id);
@@ -73,7 +74,8 @@ impl Threads {
         ensure(is_void || self.fault.is_none(), || self.fault.clone().unwrap_or_default())
     }
 
-    /// What keeps the group from being at rest: each task is active, and those with state have a standby.
+    /// Returns the reason if the group has not converged. Every task must be active, and every stateful task
+    /// must have a standby.
     pub(super) fn lack(&self) -> Option<String> {
         let count =
             |role| self.seats.values().flat_map(|(_, held)| held.keys()).filter(|it| it.role == role).count();
@@ -103,6 +105,7 @@ async fn live(wire: &Wire, seat: usize, id: Str) {
     let mut epoch = JOIN_EPOCH;
     let mut told = None;
     let threads = &wire.0.threads;
+
     while !wire.fails(25) {
         match heartbeat(wire, seat, &id, epoch).await {
             Some(Ok((next, assignment, sight))) => {
@@ -118,11 +121,13 @@ async fn live(wire: &Wire, seat: usize, id: Str) {
             }
             None => {}
         }
+
         wire.sleep(if wire.fails(60) { 8_000 } else { 300 }).await;
         if let Some(tasks) = told.take_if(|_| !wire.fails(3)) {
             threads.borrow_mut().keep(seat, &tasks);
         }
     }
+
     threads.borrow_mut().keep(seat, &Tasks::new());
     if wire.below(3) > 0 {
         heartbeat(wire, seat, &id, if seat % 2 == 1 && wire.below(3) > 0 { AWAY_EPOCH } else { LEAVE_EPOCH })
@@ -130,7 +135,7 @@ async fn live(wire: &Wire, seat: usize, id: Str) {
     }
 }
 
-/// The thread's epoch and tasks; `None` without an answer.
+/// Returns the thread's epoch and tasks, or `None` if the coordinator did not respond.
 async fn heartbeat(
     wire: &Wire,
     seat: usize,
@@ -147,19 +152,21 @@ async fn heartbeat(
         process_id: Some(format!("process-{}", seat / 2).into()),
         ..Heartbeat::default()
     };
+
     let now = wire.0.now.get();
     let decided = wire.decide(move |shard, turn| {
         let beat = shard.streams_heartbeat(&GROUP.into(), request, turn).map_err(drop)?.beat;
         let group = shard.groups_of::<Streams>().next().unwrap();
         let highest = group.members().keys().map(|id| group.current(id).epoch).max().unwrap_or(0);
         assert!([highest, group.target_epoch(), group.epoch()].is_sorted(), "{group:?}");
+
         let members = group.members().keys().cloned().collect();
         Ok((beat.epoch, beat.assignment, Sight { order: (turn.epoch, now), members }))
     });
     decided.await.ok()
 }
 
-/// One subtopology whose source is its changelog, and one without state.
+/// One subtopology that uses its source topic as the changelog, and a stateless one.
 fn topology() -> Arc<Topology> {
     let reading = |id: &str, topic: &str| Subtopology {
         subtopology_id: id.into(),

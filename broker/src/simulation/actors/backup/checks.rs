@@ -107,6 +107,7 @@ impl Backups {
         let intact = self.world.repository_with_lost_packs();
         let damaged = intact.is_some().then(|| self.world.repository());
         let repository = intact.unwrap_or_else(|| self.world.repository());
+
         let restore = async {
             let id = repository
                 .state_at(sequence)
@@ -125,6 +126,7 @@ impl Backups {
             let mut needs_lost_pack = false;
             let mut rng = Rng::new(id.time.0.unsigned_abs() ^ plan.bytes());
             let is_new = !self.checked.contains_key(&id);
+
             for topic in &plan.topics {
                 for (index, _) in (0..).zip(&topic.partitions) {
                     let partition = &plan.partitions[&PartitionKey::new(Uuid::from_bytes(topic.id), index)];
@@ -140,9 +142,11 @@ impl Backups {
                     logs.insert((topic.name.as_str().into(), index), (log, batches));
                 }
             }
+
             let offsets = repository.group_offsets(&catalog).await?;
             Ok(Restored { id, is_complete: catalog.problem().is_none(), needs_lost_pack, logs, offsets })
         };
+
         restore
             .now_or_never()
             .unwrap()
@@ -170,9 +174,11 @@ impl Restored {
                 all.iter().filter(|it| it.header.max_timestamp != self.id.time.0).collect();
             let end = log.end_offset().0 - i64::try_from(all.len() - original.len()).unwrap();
             books.check_restored(id, log.start_offset().0..end, &original)?;
+
             let expected = expectation.ends.get(id).copied().filter(|_| self.is_complete).unwrap_or(0);
             ensure(end >= expected, || format!("{id:?} ends at {end}, but {expected} was committed before"))?;
         }
+
         for it in self
             .offsets
             .iter()
@@ -181,9 +187,11 @@ impl Restored {
             let end = self.logs[&(TOPIC.into(), it.partition.index)].0.end_offset().0;
             ensure(it.offset <= end, || format!("{it:?} is beyond the data, which ends at {end}"))?;
         }
+
         if !self.is_complete {
             return Ok(());
         }
+
         self.check_keyed(&keyed[expectation.first_view..])?;
         if is_void(books) { Ok(()) } else { self.check_transactions(expectation, ledger) }
     }
@@ -212,6 +220,7 @@ impl Restored {
                 let ends =
                     all[at..].iter().any(|it| it.header.is_control() && it.header.producer_id == producer);
                 ensure(ends, || format!("the transaction at {offset} of {ATOMIC}-{index} has no marker"))?;
+
                 if !aborted.iter().any(|it| {
                     it.producer_id == producer && (it.first_offset.0..it.last_offset.0).contains(&offset)
                 }) {
@@ -220,6 +229,7 @@ impl Restored {
                 }
             }
         }
+
         for (group, expected) in ledger.check_prefix(&shown, &expectation.transactions)? {
             let found = self.offsets.iter().find(|it| *it.group == *group).map(|it| it.offset);
             ensure(found == expected, || format!("{group} has the offset {found:?}, not {expected:?}"))?;

@@ -161,6 +161,7 @@ fn outcomes(all: Vec<Batch>, aborted: &[AbortedTxn]) -> Vec<(Bytes, bool)> {
 pub(super) fn read_all(log: &Log) -> Vec<Batch> {
     let mut all = Vec::new();
     let mut next = log.start_offset();
+
     loop {
         let slice = log.read(next, 1 << 20, log.end_offset(), true).unwrap();
         all.extend(batches(&slice.records.read().unwrap()).map(Result::unwrap));

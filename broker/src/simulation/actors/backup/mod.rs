@@ -72,6 +72,7 @@ pub(super) fn start(wire: &Wire) -> Shared {
         failure,
         has_caught_up,
     }));
+
     wire.spawn(coordinate(wire.clone(), Rc::clone(&backups), 700));
     wire.spawn(coordinate(wire.clone(), Rc::clone(&backups), 15_000));
     (0..PARTITIONS).for_each(|index| wire.spawn(commit_high_watermarks(wire.clone(), index)));
@@ -81,6 +82,7 @@ pub(super) fn start(wire: &Wire) -> Shared {
     if wire.below(3) == 0 {
         wire.spawn(lose_packs(wire.clone(), Arc::clone(&backups.borrow().world)));
     }
+
     backups
 }
 
@@ -153,6 +155,7 @@ async fn commit_high_watermarks(wire: Wire, partition: i32) {
             )
         };
         let offset = wire.call(To::Leader(TOPIC.into(), partition), false, read).await.unwrap_or(0);
+
         if offset > committed {
             let topic = TOPIC.into();
             let metadata = Str::default();
@@ -197,11 +200,13 @@ fn handle(
     if let (BackupRequest::Sample(SampleScope::Data), Some(keyed)) = (&request, partitions.find(KEYED, 0)) {
         backups.borrow_mut().keyed.extend(checks::view_of_leader(&keyed));
     }
+
     let logs =
         HostedLogs { began: partitions.context().now(), partitions, image, pause: || ready(()).boxed() };
     let transactions = Arc::clone(&broker.transactions.coordinator);
     let repository = backups.borrow().world.faulty_repository();
     let probe = backups.borrow().world.probe();
+
     let mut response = Box::pin(async move {
         match request {
             BackupRequest::Sample(scope) => SampleScope::respond(&Ok(logs.sample(scope))),
@@ -219,6 +224,7 @@ fn handle(
             other => panic!("a backup does not send {other:?}"),
         }
     });
+
     // The first poll runs on this node's clock, and hands the coordinators their jobs.
     heard(&mut response).map_or_else(|| response as _, |it| ready(it).boxed_local())
 }
@@ -229,6 +235,7 @@ impl World {
         let Some(shared) = self.client.actors.backups.clone() else { return Ok(()) };
         let mut backups = shared.borrow_mut();
         backups.committed_ends = self.books.committed_ends();
+
         for (id, request, reply) in backups.world.exchange(self.now, self.faulty, &self.books.truth) {
             let own = wire.clone();
             let shared = Rc::clone(&shared);
@@ -239,6 +246,7 @@ impl World {
                 drop(reply.send(response.await.map_err(BackupError::unavailable)));
             });
         }
+
         backups.failure.take().map_or(Ok(()), |it| Err(format!("the backup fails: {it}")))?;
         for (id, expectation) in std::mem::take(&mut backups.taken) {
             backups.check_up_to(id, &expectation, &wire.0.ledger.borrow(), &mut self.books)?;

@@ -17,17 +17,17 @@ use super::holdings::GROUP;
 use crate::simulation::topics::{ATOMIC, TOPIC, partitions_of};
 
 /// Runs one member until it leaves or crashes.
-pub(super) async fn live(wire: &Wire, seat: usize, name: Str) {
+pub(super) async fn live(wire: &Wire, slot: usize, name: Str) {
     let topics = some_topics(wire);
-    let wanted = topics.iter().flat_map(|topic| partitions_of(topic)).collect();
-    wire.0.holdings.borrow_mut().seats.get_mut(&seat).unwrap().wanted = wanted;
+    let subscribed = topics.iter().flat_map(|topic| partitions_of(topic)).collect();
+    wire.0.holdings.borrow_mut().seats.get_mut(&slot).unwrap().wanted = subscribed;
 
     let mut id = Str::default();
     let mut generation = None;
     for attempt in 0.. {
         let outcome = match generation {
             Some(generation) => heartbeat(wire, id.clone(), generation).await.map(|()| generation),
-            None => rebalance(wire, seat, &mut id, join(format!("{name}-{attempt}").into(), &topics)).await,
+            None => rebalance(wire, slot, &mut id, join(format!("{name}-{attempt}").into(), &topics)).await,
         };
         match outcome {
             Ok(known) => generation = Some(known),
@@ -35,7 +35,7 @@ pub(super) async fn live(wire: &Wire, seat: usize, name: Str) {
             Err(error) => {
                 id = if error == ErrorCode::UnknownMemberId { Str::default() } else { id };
                 generation = None;
-                wire.0.holdings.borrow_mut().give_up(seat, |_| false);
+                wire.0.holdings.borrow_mut().give_up(slot, |_| false);
             }
         }
 
@@ -45,38 +45,40 @@ pub(super) async fn live(wire: &Wire, seat: usize, name: Str) {
         }
     }
 
-    wire.0.holdings.borrow_mut().give_up(seat, |_| false);
+    wire.0.holdings.borrow_mut().give_up(slot, |_| false);
     if wire.below(3) > 0 {
         let leaving = [Leaving { member_id: id, instance_id: None }];
-        let _ =
-            ask(wire, move |shard, turn, reply| reply.send(Ok(shard.leave(&GROUP.into(), &leaving, turn))))
-                .await;
+        let _ = ask(wire, move |shard, context, reply| {
+            reply.send(Ok(shard.leave(&GROUP.into(), &leaving, context)))
+        })
+        .await;
     }
 }
 
 async fn heartbeat(wire: &Wire, id: Str, generation: i32) -> Result<(), ErrorCode> {
-    let answer = ask(wire, move |shard, turn, reply| {
+    let response = ask(wire, move |shard, context, reply| {
         reply.send(shard.heartbeat(
             &GROUP.into(),
             Identity { member_id: &id, instance_id: None },
             generation,
-            turn,
+            context,
         ));
     });
-    answer.await.map(drop)
+    response.await.map(drop)
 }
 
 /// Sends JoinGroup and SyncGroup, and acquires the assigned partitions. Returns the generation.
-async fn rebalance(wire: &Wire, seat: usize, id: &mut Str, join: Join) -> Result<i32, ErrorCode> {
+async fn rebalance(wire: &Wire, slot: usize, id: &mut Str, join: Join) -> Result<i32, ErrorCode> {
     let join = Join { member_id: id.clone(), ..join };
-    let (joined, _) = ask(wire, |shard, turn, reply| shard.join(&GROUP.into(), join, reply, turn)).await?;
-    let Joined { generation, members, .. } = joined.map_err(|refused| {
-        if refused.error == ErrorCode::MemberIdRequired {
-            *id = refused.member_id;
+    let (joined, _) =
+        ask(wire, |shard, context, reply| shard.join(&GROUP.into(), join, reply, context)).await?;
+    let Joined { generation, members, .. } = joined.map_err(|rejection| {
+        if rejection.error == ErrorCode::MemberIdRequired {
+            *id = rejection.member_id;
         }
-        refused.error
+        rejection.error
     })?;
-    wire.0.holdings.borrow_mut().seats.get_mut(&seat).unwrap().member_id = id.clone();
+    wire.0.holdings.borrow_mut().seats.get_mut(&slot).unwrap().member_id = id.clone();
 
     let member_id = id.clone();
     let assignments = assign(&members);
@@ -88,15 +90,19 @@ async fn rebalance(wire: &Wire, seat: usize, id: &mut Str, join: Join) -> Result
         protocol_name: None,
         assignments,
     };
-    let (synced, sight) =
-        ask(wire, |shard, turn, reply| shard.sync(&GROUP.into(), sync, reply, turn)).await?;
+    let (synced, snapshot) =
+        ask(wire, |shard, context, reply| shard.sync(&GROUP.into(), sync, reply, context)).await?;
 
-    let given =
+    let assigned =
         decode_value::<ConsumerProtocolAssignment>(synced.assignment).unwrap_or_default().assigned_partitions;
-    let own = |it: &TopicPartition| {
-        partitions_of(&it.topic).filter(|(_, at)| it.partitions.contains(at)).collect::<Vec<_>>()
+    let to_partitions = |topic: &TopicPartition| {
+        partitions_of(&topic.topic).filter(|(_, index)| topic.partitions.contains(index)).collect::<Vec<_>>()
     };
-    wire.0.holdings.borrow_mut().take_up(seat, &given.iter().flat_map(own).collect::<Partitions>(), &sight);
+    wire.0.holdings.borrow_mut().take_up(
+        slot,
+        &assigned.iter().flat_map(to_partitions).collect::<Partitions>(),
+        &snapshot,
+    );
     Ok(generation)
 }
 
@@ -124,16 +130,19 @@ fn join(fresh_member_id: Str, topics: &BTreeSet<Str>) -> Join {
 
 /// The group leader's assignor: distributes each topic round-robin among its subscribers.
 fn assign(members: &[JoinedMember]) -> BTreeMap<Str, Bytes> {
-    let mut given = BTreeMap::<Str, ConsumerProtocolAssignment>::new();
+    let mut assignments = BTreeMap::<Str, ConsumerProtocolAssignment>::new();
     for topic in [TOPIC, ATOMIC].map(Str::from) {
-        let subscribes = |it: &&JoinedMember| {
-            decode_value::<ConsumerProtocolSubscription>(it.metadata.clone()).unwrap().topics.contains(&topic)
+        let subscribes = |member: &&JoinedMember| {
+            decode_value::<ConsumerProtocolSubscription>(member.metadata.clone())
+                .unwrap()
+                .topics
+                .contains(&topic)
         };
         for ((_, partition), member) in partitions_of(&topic).zip(members.iter().filter(subscribes).cycle()) {
-            let one = TopicPartition { topic: topic.clone(), partitions: vec![partition] };
-            given.entry(member.member_id.clone()).or_default().assigned_partitions.push(one);
+            let assigned = TopicPartition { topic: topic.clone(), partitions: vec![partition] };
+            assignments.entry(member.member_id.clone()).or_default().assigned_partitions.push(assigned);
         }
     }
 
-    given.into_iter().map(|(id, assignment)| (id, encode_value(&assignment, 1).unwrap())).collect()
+    assignments.into_iter().map(|(id, assignment)| (id, encode_value(&assignment, 1).unwrap())).collect()
 }

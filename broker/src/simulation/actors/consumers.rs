@@ -25,20 +25,20 @@ const SEATS: usize = 4;
 pub(super) const REBALANCE_TIMEOUT_MS: i32 = 5_000;
 
 pub(super) fn start(wire: &Wire) {
-    for seat in 0..SEATS {
+    for slot in 0..SEATS {
         let wire = wire.clone();
         wire.clone().spawn(async move {
-            for life in 0.. {
+            for incarnation in 0.. {
                 wire.sleep(wire.below(4_000)).await;
-                let name = Str::from(format!("member-{seat}-{life}"));
-                wire.0.holdings.borrow_mut().seats.insert(seat, Seat::default());
+                let name = Str::from(format!("member-{slot}-{incarnation}"));
+                wire.0.holdings.borrow_mut().seats.insert(slot, Seat::default());
 
                 if wire.below(5) < 3 {
-                    classic_consumers::live(&wire, seat, name).await;
+                    classic_consumers::live(&wire, slot, name).await;
                 } else {
-                    Consumer::new(&wire, seat, name).live().await;
+                    Consumer::new(&wire, slot, name).live().await;
                 }
-                wire.0.holdings.borrow_mut().seats.remove(&seat);
+                wire.0.holdings.borrow_mut().seats.remove(&slot);
             }
         });
     }
@@ -51,7 +51,7 @@ pub(super) async fn work(wire: Wire, coordinator: To, stop: CancellationToken, (
 
     let report = move |broker: &mut Broker, _| {
         if !stop.is_cancelled() {
-            broker.groups.ask::<()>(GROUP, move |shard, turn, _| shard.on_outcome(&id, outcome, turn));
+            broker.groups.ask::<()>(GROUP, move |shard, context, _| shard.on_outcome(&id, outcome, context));
         }
         std::future::ready(Ok(()))
     };
@@ -67,17 +67,17 @@ pub(super) async fn ask<T: Send + 'static>(
     let handle = move |broker: &mut Broker, _| {
         shared.0.holdings.borrow_mut().decisions += 1;
         let number = shared.0.holdings.borrow().decisions;
-        let (shown, sight) = Reply::new();
-        let answer = broker.groups.ask(GROUP, move |shard, turn, reply| {
-            request(shard, turn, reply);
-            shown.send(Ok(Sight::of(shard, number, turn.epoch)));
+        let (snapshot_reply, snapshot) = Reply::new();
+        let response = broker.groups.ask(GROUP, move |shard, context, reply| {
+            request(shard, context, reply);
+            snapshot_reply.send(Ok(Sight::of(shard, number, context.epoch)));
         });
-        futures::future::join(answer, sight).map(|(answer, sight)| Ok((answer?, sight?)))
+        futures::future::join(response, snapshot).map(|(response, snapshot)| Ok((response?, snapshot?)))
     };
 
-    let (answer, sight) = wire.call(To::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await?;
-    let counts = wire.0.holdings.borrow_mut().hears(&sight);
-    if counts { Ok((answer, sight)) } else { Err(ErrorCode::NetworkException) }
+    let (response, snapshot) = wire.call(To::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await?;
+    let is_current = wire.0.holdings.borrow_mut().hears(&snapshot);
+    if is_current { Ok((response, snapshot)) } else { Err(ErrorCode::NetworkException) }
 }
 
 /// Picks one of the two topics, or both.
@@ -106,29 +106,30 @@ struct Consumer<'a> {
 }
 
 impl<'a> Consumer<'a> {
-    fn new(wire: &'a Wire, seat: usize, id: Str) -> Self {
-        let instance_id = (seat % 2 == 1).then(|| format!("instance-{seat}").into());
-        let (topics, is_by_expression, is_unsure, told, delayed) = Default::default();
+    fn new(wire: &'a Wire, slot: usize, id: Str) -> Self {
+        let instance_id = (slot % 2 == 1).then(|| format!("instance-{slot}").into());
+        let (topics, uses_regex, needs_full_heartbeat, pending_assignment, delayed_commit) =
+            Default::default();
         Self {
             wire,
-            seat,
+            seat: slot,
             id,
             instance_id,
             epoch: JOIN_EPOCH,
             topics,
-            is_by_expression,
-            is_unsure,
-            told,
-            delayed,
+            is_by_expression: uses_regex,
+            is_unsure: needs_full_heartbeat,
+            told: pending_assignment,
+            delayed: delayed_commit,
         }
     }
 
     async fn live(mut self) {
         self.subscribe();
         while !self.wire.fails(25) {
-            let rest_ms = self.heartbeat().await;
+            let delay_ms = self.heartbeat().await;
             self.commit().await;
-            self.wire.sleep(if self.wire.fails(60) { 8_000 } else { rest_ms.max(150) }).await;
+            self.wire.sleep(if self.wire.fails(60) { 8_000 } else { delay_ms.max(150) }).await;
 
             if self.wire.fails(30) {
                 self.subscribe();
@@ -151,28 +152,28 @@ impl<'a> Consumer<'a> {
             (some_topics(self.wire), self.wire.below(3) == 0, true);
 
         let mut holdings = self.wire.0.holdings.borrow_mut();
-        let seat = holdings.seats.get_mut(&self.seat).unwrap();
-        (seat.member_id, seat.wanted) =
-            (self.id.clone(), self.topics.iter().flat_map(|it| partitions_of(it)).collect());
+        let slot = holdings.seats.get_mut(&self.seat).unwrap();
+        (slot.member_id, slot.wanted) =
+            (self.id.clone(), self.topics.iter().flat_map(|topic| partitions_of(topic)).collect());
     }
 
     /// Returns the delay until the next heartbeat, in ms.
     async fn heartbeat(&mut self) -> i64 {
         let request = self.request();
-        let beat = ask(self.wire, |shard, turn, reply| {
-            let beat = shard.consumer_heartbeat(&GROUP.into(), request, turn);
-            turn.answer(reply, Ok(beat));
+        let response = ask(self.wire, |shard, context, reply| {
+            let response = shard.consumer_heartbeat(&GROUP.into(), request, context);
+            context.answer(reply, Ok(response));
         });
-        let beat = beat.await;
+        let response = response.await;
 
-        self.is_unsure = !matches!(beat, Ok((Ok(_), _)));
-        match beat {
-            Ok((Ok(Beat { epoch, interval_ms, assignment, .. }), sight)) => {
+        self.is_unsure = !matches!(response, Ok((Ok(_), _)));
+        match response {
+            Ok((Ok(Beat { epoch, interval_ms, assignment, .. }), snapshot)) => {
                 self.epoch = epoch;
-                self.told = assignment.map(|it| (it, sight)).or(self.told.take());
+                self.told = assignment.map(|partitions| (partitions, snapshot)).or(self.told.take());
                 // Acquire new partitions immediately, so that the next heartbeat reports them as owned.
-                if let Some((told, sight)) = &self.told {
-                    self.wire.0.holdings.borrow_mut().take_up(self.seat, told, sight);
+                if let Some((assigned, snapshot)) = &self.told {
+                    self.wire.0.holdings.borrow_mut().take_up(self.seat, assigned, snapshot);
                 }
                 return interval_ms.into();
             }
@@ -205,8 +206,8 @@ impl<'a> Consumer<'a> {
 
     /// Revokes the partitions that are not in the latest assignment.
     fn follow(&mut self) {
-        if let Some((told, _)) = self.told.take() {
-            self.wire.0.holdings.borrow_mut().give_up(self.seat, |partition| told.contains(partition));
+        if let Some((assigned, _)) = self.told.take() {
+            self.wire.0.holdings.borrow_mut().give_up(self.seat, |partition| assigned.contains(partition));
         }
     }
 
@@ -217,22 +218,26 @@ impl<'a> Consumer<'a> {
 
     /// Prepares an offset commit, or sends the one prepared a few heartbeats ago.
     async fn commit(&mut self) {
-        let Some((epoch, partition, decision)) = self.delayed.take_if(|_| self.wire.below(5) == 0) else {
+        let Some((epoch, partition, request_number)) = self.delayed.take_if(|_| self.wire.below(5) == 0)
+        else {
             let holdings = self.wire.0.holdings.borrow();
-            let last = holdings.held(self.seat).pop_last().map(|it| (self.epoch, it, holdings.decisions));
+            let last = holdings
+                .held(self.seat)
+                .pop_last()
+                .map(|partition| (self.epoch, partition, holdings.decisions));
             self.delayed = self.delayed.or(last);
             return;
         };
 
-        let has_moved = self.wire.0.holdings.borrow().has_moved(self.seat, &partition, decision);
+        let has_moved = self.wire.0.holdings.borrow().has_moved(self.seat, &partition, request_number);
         let commit = commit_of(self.id.clone(), epoch, partition);
-        let fates = ask(self.wire, |shard, turn, reply| {
-            let fates = shard.commit(commit, turn);
-            turn.answer(reply, only(fates));
+        let results = ask(self.wire, |shard, context, reply| {
+            let results = shard.commit(commit, context);
+            context.answer(reply, only(results));
         });
 
-        if let Ok(((), sight)) = fates.await {
-            self.wire.0.holdings.borrow_mut().committed(&self.id, epoch, has_moved, &sight);
+        if let Ok(((), snapshot)) = results.await {
+            self.wire.0.holdings.borrow_mut().committed(&self.id, epoch, has_moved, &snapshot);
         }
     }
 }

@@ -30,22 +30,22 @@ type Response = LocalBoxFuture<'static, Result<Bytes, ErrorCode>>;
 
 pub(super) fn handle(broker: &mut Broker, request: &EncodedRequest) -> Response {
     match request.key {
-        ApiKey::WriteTxnMarkers => respond(request, |it| write_markers(broker, it)),
-        ApiKey::AddPartitionsToTxn => respond(request, |it| add_partitions(broker, it)),
-        ApiKey::OffsetForLeaderEpoch => respond(request, |it| {
+        ApiKey::WriteTxnMarkers => respond(request, |request| write_markers(broker, request)),
+        ApiKey::AddPartitionsToTxn => respond(request, |request| add_partitions(broker, request)),
+        ApiKey::OffsetForLeaderEpoch => respond(request, |request| {
             let find = |topic: &str, index| {
                 broker.partitions.find(topic, index).ok_or(ErrorCode::NotLeaderOrFollower)
             };
-            ready(offset_for_leader_epoch::answer(it, |_| true, find))
+            ready(offset_for_leader_epoch::answer(request, |_| true, find))
         }),
         ApiKey::InitializeShareGroupState => {
-            respond(request, |it: InitializeShareGroupStateRequest| share_state(broker, it))
+            respond(request, |request: InitializeShareGroupStateRequest| share_state(broker, request))
         }
         ApiKey::ReadShareGroupState => {
-            respond(request, |it: ReadShareGroupStateRequest| share_state(broker, it))
+            respond(request, |request: ReadShareGroupStateRequest| share_state(broker, request))
         }
         ApiKey::WriteShareGroupState => {
-            respond(request, |it: WriteShareGroupStateRequest| share_state(broker, it))
+            respond(request, |request: WriteShareGroupStateRequest| share_state(broker, request))
         }
         other => panic!("no simulated broker sends {other:?}"),
     }
@@ -57,7 +57,8 @@ fn respond<R: Message, F: Future<Output: Message> + 'static>(
 ) -> Response {
     let version = request.version;
     let response = handler(decode_exact(request.body.clone(), version).unwrap());
-    let mut response = response.map(move |it| Ok(encode_to_bytes(&it, version).unwrap())).boxed_local();
+    let mut response =
+        response.map(move |message| Ok(encode_to_bytes(&message, version).unwrap())).boxed_local();
     // The first poll appends, so it must happen while the thread's clocks are this node's.
     heard(&mut response).map_or(response, |done| ready(done).boxed_local())
 }
@@ -76,7 +77,8 @@ fn add_partitions(
     broker: &mut Broker,
     request: AddPartitionsToTxnRequest,
 ) -> impl Future<Output: Message> + use<> {
-    let results: Vec<_> = request.transactions.into_iter().map(|it| add_partition(broker, it)).collect();
+    let results: Vec<_> =
+        request.transactions.into_iter().map(|transaction| add_partition(broker, transaction)).collect();
     join_all(results).map(|results_by_transaction| AddPartitionsToTxnResponse {
         results_by_transaction,
         ..Default::default()
@@ -95,15 +97,15 @@ fn add_partition(
     let partitions = [(name.clone(), partition_index)];
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
 
-    let decided = broker.transactions.ask("", move |it, turn, reply| {
-        it.when_complete(&id.clone(), turn, move |it, turn| {
+    let decided = broker.transactions.ask("", move |it, context, reply| {
+        it.when_complete(&id.clone(), context, move |transactions, context| {
             let outcome = if verify_only {
-                let is_added = it.verify(&id, producer, &partitions).map(|added| added == [true]);
-                is_added.and_then(|it| it.then_some(()).ok_or(ErrorCode::TransactionAbortable))
+                let is_added = transactions.verify(&id, producer, &partitions).map(|added| added == [true]);
+                is_added.and_then(|added| added.then_some(()).ok_or(ErrorCode::TransactionAbortable))
             } else {
-                it.add(&id, producer, &partitions, Version::Two, turn)
+                transactions.add(&id, producer, &partitions, Version::Two, context)
             };
-            turn.answer(reply, outcome);
+            context.answer(reply, outcome);
         });
     });
 
@@ -121,10 +123,11 @@ fn add_partition(
 fn share_state<R: StateRequest>(broker: &Broker, request: R) -> impl Future<Output = R::Response> + use<R> {
     let (group, topics) = request.into_rows();
     let topic = |(topic_id, rows): (_, Vec<R::Asked>)| {
-        let row = |asked| {
-            let partition = R::partition(&asked);
+        let row = |requested| {
+            let partition = R::partition(&requested);
             let key = Key { group: group.clone(), topic_id, partition };
-            decide::<R>(&broker.share_states.coordinator, key, asked).map(move |it| R::row(partition, it))
+            decide::<R>(&broker.share_states.coordinator, key, requested)
+                .map(move |result| R::row(partition, result))
         };
         join_all(rows.into_iter().map(row).collect::<Vec<_>>()).map(move |rows| (topic_id, rows))
     };

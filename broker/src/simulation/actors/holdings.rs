@@ -51,18 +51,20 @@ impl Sight {
     pub(super) fn of(shard: &Shard, number: u64, coordinator_epoch: i32) -> Self {
         let consumers = shard.groups_of::<Consumer>().find(|group| **group.id() == *GROUP);
         let classic = shard.groups().find(|group| **group.id() == *GROUP);
-        let epochs =
-            consumers.iter().flat_map(|it| it.members().keys().map(|id| (id.clone(), it.current(id).epoch)));
-        let generations =
-            classic.iter().flat_map(|it| it.roster().iter().map(|one| (one.id.clone(), it.generation())));
-        let twice = consumers.and(classic).map(|_| "the group is of both kinds".to_owned());
+        let epochs = consumers
+            .iter()
+            .flat_map(|group| group.members().keys().map(|id| (id.clone(), group.current(id).epoch)));
+        let generations = classic
+            .iter()
+            .flat_map(|group| group.roster().iter().map(|member| (member.id.clone(), group.generation())));
+        let duplicate = consumers.and(classic).map(|_| "the group is of both kinds".to_owned());
 
         Self {
             number,
             coordinator_epoch,
             is_classic: classic.is_some(),
             members: epochs.chain(generations).collect(),
-            fault: twice.or_else(|| consumers.and_then(epoch_fault)),
+            fault: duplicate.or_else(|| consumers.and_then(epoch_fault)),
         }
     }
 }
@@ -75,73 +77,78 @@ fn epoch_fault(group: &ConsumerGroup) -> Option<String> {
 
 impl Holdings {
     /// Records a response. Returns `false` if it comes from a stale coordinator and must be treated as lost.
-    pub(super) fn hears(&mut self, sight: &Sight) -> bool {
-        self.fault = self.fault.take().or_else(|| sight.fault.clone());
+    pub(super) fn hears(&mut self, snapshot: &Sight) -> bool {
+        self.fault = self.fault.take().or_else(|| snapshot.fault.clone());
 
-        let counts = sight.coordinator_epoch >= self.newest.coordinator_epoch;
-        if counts && sight.number > self.newest.number {
-            let has_changed = sight.is_classic != self.newest.is_classic && sight.members.len() > 1;
+        let is_current = snapshot.coordinator_epoch >= self.newest.coordinator_epoch;
+        if is_current && snapshot.number > self.newest.number {
+            let has_changed = snapshot.is_classic != self.newest.is_classic && snapshot.members.len() > 1;
             self.changes_of_kind += u64::from(has_changed);
-            self.newest = sight.clone();
+            self.newest = snapshot.clone();
         }
-        counts
+        is_current
     }
 
-    pub(super) fn held(&self, seat: usize) -> Partitions {
-        self.seats[&seat].held.keys().copied().collect()
+    pub(super) fn held(&self, slot: usize) -> Partitions {
+        self.seats[&slot].held.keys().copied().collect()
     }
 
-    pub(super) fn give_up(&mut self, seat: usize, keeps: impl Fn(&TopicPartition) -> bool) {
-        self.seats.get_mut(&seat).unwrap().held.retain(|partition, _| keeps(partition));
+    pub(super) fn give_up(&mut self, slot: usize, keeps: impl Fn(&TopicPartition) -> bool) {
+        self.seats.get_mut(&slot).unwrap().held.retain(|partition, _| keeps(partition));
     }
 
     /// Records that a client starts consuming its newly assigned partitions.
-    pub(super) fn take_up(&mut self, seat: usize, given: &Partitions, sight: &Sight) {
-        for partition in given.difference(&self.held(seat)) {
-            let own = &self.seats[&seat].member_id;
+    pub(super) fn take_up(&mut self, slot: usize, assigned: &Partitions, snapshot: &Sight) {
+        for partition in assigned.difference(&self.held(slot)) {
+            let own = &self.seats[&slot].member_id;
             for other in self.seats.values() {
                 let Some(theirs) = other.held.get(partition) else { continue };
-                let (later, earlier) =
-                    if theirs.number < sight.number { (sight, &other.member_id) } else { (theirs, own) };
+                let (later, earlier) = if theirs.number < snapshot.number {
+                    (snapshot, &other.member_id)
+                } else {
+                    (theirs, own)
+                };
                 if later.members.contains_key(earlier) {
                     self.fault = Some(format!("{own} and {} both read {partition:?}", other.member_id));
                 }
             }
 
-            self.takings.entry(*partition).or_default().push((seat, sight.number));
-            self.seats.get_mut(&seat).unwrap().held.insert(*partition, sight.clone());
+            self.takings.entry(*partition).or_default().push((slot, snapshot.number));
+            self.seats.get_mut(&slot).unwrap().held.insert(*partition, snapshot.clone());
         }
     }
 
     /// Whether the partition was assigned to another client after the given request.
-    pub(super) fn has_moved(&self, seat: usize, partition: &TopicPartition, decision: u64) -> bool {
-        self.takings[partition].iter().any(|(taker, number)| *taker != seat && *number > decision)
+    pub(super) fn has_moved(&self, slot: usize, partition: &TopicPartition, request_number: u64) -> bool {
+        self.takings[partition].iter().any(|(owner, number)| *owner != slot && *number > request_number)
     }
 
     /// Checks a commit that the coordinator accepted in `epoch`. `has_moved` is true if another member has
     /// owned the partition in the meantime.
-    pub(super) fn committed(&mut self, member_id: &Str, epoch: i32, has_moved: bool, sight: &Sight) {
-        if sight.members.get(member_id).is_none_or(|newest| has_moved && epoch < *newest) {
+    pub(super) fn committed(&mut self, member_id: &Str, epoch: i32, has_moved: bool, snapshot: &Sight) {
+        if snapshot.members.get(member_id).is_none_or(|newest| has_moved && epoch < *newest) {
             self.fault =
                 Some(format!("{member_id} commits under epoch {epoch} for a partition that it has lost"));
         }
     }
 
-    pub(super) fn report(&self, books: &mut Books, is_void: bool) -> Result<(), Violation> {
-        books.counters.taken_partitions = self.takings.values().map(|all| all.len() as u64).sum();
-        books.counters.changes_of_kind = self.changes_of_kind;
-        ensure(is_void || self.fault.is_none(), || self.fault.clone().unwrap_or_default())
+    pub(super) fn report(&self, checker: &mut Books, is_exempt: bool) -> Result<(), Violation> {
+        checker.counters.taken_partitions = self.takings.values().map(|all| all.len() as u64).sum();
+        checker.counters.changes_of_kind = self.changes_of_kind;
+        ensure(is_exempt || self.fault.is_none(), || self.fault.clone().unwrap_or_default())
     }
 
     /// Returns the reason if the group has not converged. Each subscribed partition must have exactly one
     /// owner, which subscribes to it.
     pub(super) fn lack(&self) -> Option<String> {
-        let wanted: BTreeSet<_> = self.seats.values().flat_map(|seat| &seat.wanted).collect();
-        let mut held: Vec<_> = self.seats.values().flat_map(|seat| seat.held.keys()).collect();
-        held.sort_unstable();
+        let subscribed: BTreeSet<_> = self.seats.values().flat_map(|slot| &slot.wanted).collect();
+        let mut owned: Vec<_> = self.seats.values().flat_map(|slot| slot.held.keys()).collect();
+        owned.sort_unstable();
 
-        let is_own = |seat: &Seat| seat.held.keys().all(|partition| seat.wanted.contains(partition));
-        let is_whole = held.iter().eq(&wanted) && self.seats.values().all(is_own);
-        (!is_whole).then(|| format!("{GROUP} reads {} partitions and wants {}", held.len(), wanted.len()))
+        let owns_only_subscribed =
+            |slot: &Seat| slot.held.keys().all(|partition| slot.wanted.contains(partition));
+        let has_converged = owned.iter().eq(&subscribed) && self.seats.values().all(owns_only_subscribed);
+        (!has_converged)
+            .then(|| format!("{GROUP} reads {} partitions and wants {}", owned.len(), subscribed.len()))
     }
 }

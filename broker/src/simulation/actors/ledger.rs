@@ -70,14 +70,14 @@ impl Ledger {
         &mut self.entries[usize::try_from(number).unwrap()]
     }
 
-    pub(super) fn report(&self, books: &mut Books) -> Result<(), Violation> {
-        let count = |fate| self.entries.iter().filter(|entry| entry.fate == fate).count() as u64;
-        let counters = &mut books.counters;
+    pub(super) fn report(&self, checker: &mut Books) -> Result<(), Violation> {
+        let count = |outcome| self.entries.iter().filter(|entry| entry.fate == outcome).count() as u64;
+        let counters = &mut checker.counters;
         (counters.committed_transactions, counters.aborted_transactions) =
             (count(Fate::Committed), count(Fate::Aborted));
         counters.abandoned_transactions = count(Fate::Open) + count(Fate::Unknown);
 
-        let twice = self.given_twice.filter(|_| !is_void(books));
+        let twice = self.given_twice.filter(|_| !is_void(checker));
         ensure(twice.is_none(), || format!("{twice:?} is given to two producers"))
     }
 
@@ -85,39 +85,40 @@ impl Ledger {
     pub(super) fn committed(&self) -> Vec<i64> {
         (0..)
             .zip(&self.entries)
-            .filter(|(_, it)| it.fate == Fate::Committed)
+            .filter(|(_, entry)| entry.fate == Fate::Committed)
             .map(|(number, _)| number)
             .collect()
     }
 
     /// Checks that each transaction is either fully visible or not at all, consistent with the outcome that
     /// its producer saw. Returns the expected committed offset of each group.
-    fn check(&self, shown: &BTreeMap<i32, Vec<i64>>) -> Result<BTreeMap<Str, Option<i64>>, Violation> {
-        self.check_prefix(shown, &self.committed())
+    fn check(&self, visible: &BTreeMap<i32, Vec<i64>>) -> Result<BTreeMap<Str, Option<i64>>, Violation> {
+        self.check_prefix(visible, &self.committed())
     }
 
     /// Like `check`, for an earlier point in time when only the `required` transactions were known to be
     /// committed.
     pub(super) fn check_prefix(
         &self,
-        shown: &BTreeMap<i32, Vec<i64>>,
+        visible: &BTreeMap<i32, Vec<i64>>,
         required: &[i64],
     ) -> Result<BTreeMap<Str, Option<i64>>, Violation> {
         let mut offsets = BTreeMap::new();
         for (number, entry) in (0..).zip(&self.entries) {
-            let places =
-                shown.iter().flat_map(|(index, all)| all.iter().filter(|it| **it == number).map(|_| *index));
-            let places: Vec<i32> = places.collect();
-            let is_whole = places.iter().eq(&entry.partitions);
-            let is_right = match entry.fate {
-                Fate::Committed if required.contains(&number) => is_whole,
-                Fate::Committed | Fate::Unknown => is_whole || places.is_empty(),
-                Fate::Open | Fate::Aborted => places.is_empty(),
+            let found_in = visible
+                .iter()
+                .flat_map(|(index, all)| all.iter().filter(|value| **value == number).map(|_| *index));
+            let found_in: Vec<i32> = found_in.collect();
+            let is_complete = found_in.iter().eq(&entry.partitions);
+            let is_consistent = match entry.fate {
+                Fate::Committed if required.contains(&number) => is_complete,
+                Fate::Committed | Fate::Unknown => is_complete || found_in.is_empty(),
+                Fate::Open | Fate::Aborted => found_in.is_empty(),
             };
-            ensure(is_right, || format!("transaction {number} shows in {places:?}: {entry:?}"))?;
+            ensure(is_consistent, || format!("transaction {number} shows in {found_in:?}: {entry:?}"))?;
 
             let offset = offsets.entry(entry.id.clone()).or_insert(None);
-            *offset = Some(number).filter(|_| entry.has_offset && !places.is_empty()).or(*offset);
+            *offset = Some(number).filter(|_| entry.has_offset && !found_in.is_empty()).or(*offset);
         }
         Ok(offsets)
     }
@@ -125,9 +126,9 @@ impl Ledger {
 
 /// Whether a partition that transactions depend on may have lost acknowledged records. In that case the
 /// transaction guarantees are not checked.
-pub(super) fn is_void(books: &Books) -> bool {
-    let has_lost_records = (0..ATOMIC_PARTITIONS).any(|index| books.is_part_void(ATOMIC, index));
-    has_lost_records || books.is_void(OFFSETS_TOPIC) || books.is_void(TRANSACTIONS_TOPIC)
+pub(super) fn is_void(checker: &Books) -> bool {
+    let has_lost_records = (0..ATOMIC_PARTITIONS).any(|index| checker.is_part_void(ATOMIC, index));
+    has_lost_records || checker.is_void(OFFSETS_TOPIC) || checker.is_void(TRANSACTIONS_TOPIC)
 }
 
 impl World {
@@ -145,11 +146,14 @@ impl World {
                 && [ATOMIC, OFFSETS_TOPIC].contains(&&*partition.name().topic)
                 && partition.oldest_transaction_time().is_some()
             {
-                let after =
-                    content(&partition, stable, end).into_iter().map(|it| BatchHeader::parse(&it).unwrap());
-                let told =
-                    |it: BatchHeader| (it.base_offset, it.producer_id, it.producer_epoch, it.is_control());
-                let after: Vec<_> = after.filter(BatchHeader::is_transactional).map(told).take(8).collect();
+                let after = content(&partition, stable, end)
+                    .into_iter()
+                    .map(|batch| BatchHeader::parse(&batch).unwrap());
+                let summarize = |header: BatchHeader| {
+                    (header.base_offset, header.producer_id, header.producer_epoch, header.is_control())
+                };
+                let after: Vec<_> =
+                    after.filter(BatchHeader::is_transactional).map(summarize).take(8).collect();
                 return Some(format!("a transaction hangs in {}: {after:?}", partition.name()));
             }
             if stable < end && *partition.name().topic == *ATOMIC {
@@ -158,7 +162,7 @@ impl World {
         }
 
         match self.brokers().find_map(|broker| broker.transactions.machine("")) {
-            None => Some("nobody coordinates transactions".to_owned()),
+            None => Some("there is no transaction coordinator".to_owned()),
             Some(machine) => {
                 (machine.open() > 0).then(|| "the coordinator has an open transaction".to_owned())
             }
@@ -172,16 +176,16 @@ impl World {
         };
 
         self.books.counters.compared_ledgers += 1;
-        let mut shown = BTreeMap::new();
+        let mut visible = BTreeMap::new();
         for index in 0..ATOMIC_PARTITIONS {
             for replica in self.brokers().filter_map(|broker| broker.partitions.find(ATOMIC, index)) {
                 let own = read_committed(&replica)?;
-                let first = shown.entry(index).or_insert_with(|| own.clone());
+                let first = visible.entry(index).or_insert_with(|| own.clone());
                 ensure(*first == own, || format!("replicas of {ATOMIC}-{index} show {first:?} and {own:?}"))?;
             }
         }
 
-        for (group, expected) in wire.0.ledger.borrow().check(&shown)? {
+        for (group, expected) in wire.0.ledger.borrow().check(&visible)? {
             let found = self.brokers().find_map(|broker| broker.groups.committed(&group, &ATOMIC.into(), 0));
             ensure(found.is_none_or(|found| found == expected), || {
                 format!("{group} has the offset {found:?}, not {expected:?}")
@@ -194,7 +198,7 @@ impl World {
 /// Returns the transaction numbers that a `read_committed` consumer sees. Also checks that no producer's
 /// epoch decreases along the log.
 fn read_committed(partition: &Partition) -> Result<Vec<i64>, Violation> {
-    let mut shown = Vec::new();
+    let mut visible = Vec::new();
     let mut epochs = BTreeMap::new();
     let mut next = partition.log_start_offset();
 
@@ -214,17 +218,17 @@ fn read_committed(partition: &Partition) -> Result<Vec<i64>, Violation> {
                 format!("an epoch falls before {next} in {}", partition.name())
             })?;
 
-            let covers = |it: &ottla_log::AbortedTxn| {
-                (it.first_offset.0..=it.last_offset.0).contains(&header.base_offset)
+            let covers = |txn: &ottla_log::AbortedTxn| {
+                (txn.first_offset.0..=txn.last_offset.0).contains(&header.base_offset)
             };
             if !header.is_control()
                 && header.record_count > 0
-                && !read.aborted.iter().any(|it| it.producer_id == header.producer_id && covers(it))
+                && !read.aborted.iter().any(|txn| txn.producer_id == header.producer_id && covers(txn))
             {
                 let value = batch.records().unwrap().next().unwrap().unwrap().value.unwrap();
-                shown.push(std::str::from_utf8(&value).unwrap().parse().unwrap());
+                visible.push(std::str::from_utf8(&value).unwrap().parse().unwrap());
             }
         }
     }
-    Ok(shown)
+    Ok(visible)
 }

@@ -91,9 +91,10 @@ pub(super) async fn write_markers(
                 if !are_written {
                     own.0.fenced_in_epoch.set(broker.transaction_leader_epoch());
                 }
-                broker
-                    .transactions
-                    .report("", Box::new(move |it, turn| it.on_markers(&id, are_written, turn)));
+                broker.transactions.report(
+                    "",
+                    Box::new(move |transactions, context| transactions.on_markers(&id, are_written, context)),
+                );
                 stop.cancel();
             }
             ready(Ok(()))
@@ -128,7 +129,7 @@ impl World {
     pub(super) fn check_coordinator_not_fenced(&self, wire: &Wire) -> Result<(), Violation> {
         let Some(epoch) = wire.0.fenced_in_epoch.take() else { return Ok(()) };
         let is_replaced =
-            self.books.truth.partition(TRANSACTIONS_TOPIC, 0).is_none_or(|it| it.leader_epoch != epoch);
+            self.books.truth.partition(TRANSACTIONS_TOPIC, 0).is_none_or(|state| state.leader_epoch != epoch);
         ensure(is_replaced || self.books.is_void(TRANSACTIONS_TOPIC), || {
             format!("a marker of the current transaction coordinator is refused in leader epoch {epoch}")
         })
@@ -169,7 +170,7 @@ async fn carry(wire: Wire, from: i32, request: EncodedRequest, reply: oneshot::S
 /// A marker of transaction version 1 can only be repeated by a sender that has had no response. A copy that
 /// followed the response could not be told from the next transaction's marker.
 fn is_idempotent(request: &EncodedRequest) -> bool {
-    markers_of(request).iter().all(|it| it.transaction_version >= 2)
+    markers_of(request).iter().all(|marker| marker.transaction_version >= 2)
 }
 
 fn markers_of(request: &EncodedRequest) -> Vec<WritableTxnMarker> {

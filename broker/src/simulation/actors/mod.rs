@@ -117,12 +117,12 @@ impl Wire {
     /// Runs an operation on the group coordinator, without retries.
     async fn decide<T: Send + 'static>(
         &self,
-        decision: impl FnOnce(&mut Shard, &mut WriteContext<Shard>) -> T + Send + 'static,
+        operation: impl FnOnce(&mut Shard, &mut WriteContext<Shard>) -> T + Send + 'static,
     ) -> Result<T, ErrorCode> {
         let handle = |broker: &mut Broker, _| {
-            broker.groups.ask(GROUP, |shard, turn, reply| {
-                let decided = decision(shard, turn);
-                turn.answer(reply, Ok(decided));
+            broker.groups.ask(GROUP, |shard, context, reply| {
+                let result = operation(shard, context);
+                context.answer(reply, Ok(result));
             })
         };
         self.call(To::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await
@@ -135,22 +135,24 @@ impl Wire {
         may_be_late: bool,
         handle: impl FnOnce(&mut Broker, To) -> F + 'static,
     ) -> Result<T, ErrorCode> {
-        let (reply, answer) = Reply::new();
+        let (reply, response) = Reply::new();
         // Only late requests expose missing verification, so that scenario gets more of them.
         let is_late = may_be_late && self.fails(if self.0.broken == Broken::NoVerification { 4 } else { 30 });
         let delay = if is_late { RESPONSE_TIMEOUT_MS + self.below(1_500) } else { 0 };
-        let is_unanswered = self.fails(40);
+        let drops_response = self.fails(40);
 
         let handler: Handler = Box::new(move |broker, here| {
-            let answered = handle(broker, here);
-            answered
-                .map(move |it| reply.send(if is_unanswered { Err(ErrorCode::NetworkException) } else { it }))
+            let handled = handle(broker, here);
+            handled
+                .map(move |result| {
+                    reply.send(if drops_response { Err(ErrorCode::NetworkException) } else { result })
+                })
                 .boxed_local()
         });
 
         self.0.requests.borrow_mut().push((self.0.now.get() + delay, to, handler));
-        match select(answer, Box::pin(self.sleep(RESPONSE_TIMEOUT_MS))).await {
-            Either::Left((answer, _)) => answer,
+        match select(response, Box::pin(self.sleep(RESPONSE_TIMEOUT_MS))).await {
+            Either::Left((response, _)) => response,
             Either::Right(_) => Err(ErrorCode::NetworkException),
         }
     }
@@ -194,16 +196,16 @@ impl World {
             self.serve_backups(&wire)?;
 
             let due: Vec<_> =
-                wire.0.requests.borrow_mut().extract_if(.., |(at, ..)| *at <= self.now).collect();
+                wire.0.requests.borrow_mut().extract_if(.., |(due_at, ..)| *due_at <= self.now).collect();
             if due.is_empty() && wire.0.spawned.borrow().is_empty() {
-                let is_void = self.books.is_void(OFFSETS_TOPIC);
-                wire.0.holdings.borrow().report(&mut self.books, is_void)?;
-                wire.0.threads.borrow().report(&mut self.books, is_void)?;
-                wire.0.queue.borrow().report(&mut self.books, is_void)?;
+                let is_exempt = self.books.is_void(OFFSETS_TOPIC);
+                wire.0.holdings.borrow().report(&mut self.books, is_exempt)?;
+                wire.0.threads.borrow().report(&mut self.books, is_exempt)?;
+                wire.0.queue.borrow().report(&mut self.books, is_exempt)?;
 
                 self.check_coordinator_not_fenced(&wire)?;
                 let stale_read = wire.0.stale_read.take();
-                ensure(is_void || stale_read.is_none(), || stale_read.unwrap_or_default())?;
+                ensure(is_exempt || stale_read.is_none(), || stale_read.unwrap_or_default())?;
                 return wire.0.ledger.borrow_mut().report(&mut self.books);
             }
 
@@ -216,26 +218,27 @@ impl World {
     /// Returns the reason if the consumer group has not converged, or differs from a replay of its log.
     pub(super) fn consumers_lack(&self) -> Option<String> {
         let wire = self.client.actors.wire.as_ref().filter(|_| !self.books.is_void(OFFSETS_TOPIC))?;
-        let lack = wire.0.holdings.borrow().lack();
-        lack.or_else(|| self.differs_from_replay::<Consumer>())
+        let reason = wire.0.holdings.borrow().lack();
+        reason.or_else(|| self.differs_from_replay::<Consumer>())
     }
 
     /// Like `consumers_unconverged`, for the share group and the streams group.
     pub(super) fn sharing_lack(&self) -> Option<String> {
-        let wire = self
-            .client
-            .actors
-            .wire
-            .as_ref()
-            .filter(|it| it.0.broken == Broken::NoSharingRule && !self.books.is_void(OFFSETS_TOPIC))?;
-        let lack = wire.0.threads.borrow().lack().or_else(|| wire.0.queue.borrow().lack(&self.books));
-        lack.or_else(|| self.differs_from_replay::<Streams>()).or_else(|| self.differs_from_replay::<Share>())
+        let wire =
+            self.client.actors.wire.as_ref().filter(|wire| {
+                wire.0.broken == Broken::NoSharingRule && !self.books.is_void(OFFSETS_TOPIC)
+            })?;
+        let reason = wire.0.threads.borrow().lack().or_else(|| wire.0.queue.borrow().lack(&self.books));
+        reason
+            .or_else(|| self.differs_from_replay::<Streams>())
+            .or_else(|| self.differs_from_replay::<Share>())
     }
 
     fn differs_from_replay<K: Hosted>(&self) -> Option<String> {
         let entries = |shard: &Shard| Vec::from_iter(shard.groups_of::<K>().map(Group::entries));
-        let both =
-            |it: &Broker| Some((entries(it.groups.machine(GROUP)?), entries(&it.groups.replay(GROUP)?)));
+        let both = |broker: &Broker| {
+            Some((entries(broker.groups.machine(GROUP)?), entries(&broker.groups.replay(GROUP)?)))
+        };
         let (alive, replayed) = self.brokers().find_map(both)?;
         (alive != replayed).then(|| format!("a group is {alive:?}, and {replayed:?} after a replay"))
     }
@@ -249,7 +252,7 @@ impl World {
             return wire.clone();
         }
 
-        let (now, is_faulty, requests, spawned, ledger, holdings, threads, queue) = Default::default();
+        let (now, is_faulty, requests, spawned, ledger, ownership, threads, queue) = Default::default();
         let rng = RefCell::new(Rng::new(self.rng.below(1 << 30) as u64));
         let wire = Wire(Rc::new(Shared {
             broken: self.settings.broken,
@@ -259,7 +262,7 @@ impl World {
             requests,
             spawned,
             ledger,
-            holdings,
+            holdings: ownership,
             threads,
             queue,
             stale_read: RefCell::default(),
@@ -283,25 +286,27 @@ impl World {
     }
 
     fn carry_out_commands(&mut self, wire: &Wire) -> Result<(), Violation> {
-        for (at, node) in self.nodes.iter_mut().enumerate() {
+        for (node_index, node) in self.nodes.iter_mut().enumerate() {
             let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { continue };
             for (stop, command) in broker.groups.commands.drain(..) {
-                wire.spawn(consumers::work(wire.clone(), To::Node(at, node.life), stop, command));
+                wire.spawn(consumers::work(wire.clone(), To::Node(node_index, node.life), stop, command));
             }
             for (stop, command) in broker.transactions.commands.drain(..) {
-                let coordinator = (To::Node(at, node.life), broker.senders.markers.clone());
+                let coordinator = (To::Node(node_index, node.life), broker.senders.markers.clone());
                 let sender = links::write_markers(wire.clone(), coordinator, stop.clone(), command);
                 wire.spawn(stop.run_until_cancelled_owned(sender).map(drop));
             }
         }
 
         let waiting = wire.0.waits_for_markers.take();
-        waiting.filter(|_| wire.fails(2)).map_or(Ok(()), |at| self.hand_over_and_back(at))
+        waiting.filter(|_| wire.fails(2)).map_or(Ok(()), |node_index| self.hand_over_and_back(node_index))
     }
 
     fn handle(&mut self, wire: &Wire, to: To, handler: Handler) -> Result<(), Violation> {
         let found = match to.clone() {
-            To::Node(at, life) => Some(at).filter(|at| self.nodes[*at].life == life),
+            To::Node(at, incarnation) => {
+                Some(at).filter(|node_index| self.nodes[*node_index].life == incarnation)
+            }
             To::Link(from, id) if self.is_cut_either_way(from, id) => None,
             To::Broker(id) | To::Link(_, id) => self.nodes.iter().position(|node| node.id == id),
             To::Leader(..) if wire.fails(15) => self.up_and_running(),
@@ -311,7 +316,8 @@ impl World {
             }
         };
 
-        if let Some(until) = found.map(|at| self.nodes[at].paused_until).filter(|until| *until > self.now)
+        if let Some(until) =
+            found.map(|node_index| self.nodes[node_index].paused_until).filter(|until| *until > self.now)
             && matches!(to, To::Link(..))
         {
             // The request waits in the socket buffer of the paused broker.
@@ -319,7 +325,9 @@ impl World {
             return Ok(());
         }
 
-        let Some(at) = found.filter(|at| self.nodes[*at].paused_until <= self.now) else { return Ok(()) };
+        let Some(at) = found.filter(|node_index| self.nodes[*node_index].paused_until <= self.now) else {
+            return Ok(());
+        };
         let node = &mut self.nodes[at];
         node.set_clock(self.now);
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };

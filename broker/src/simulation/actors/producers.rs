@@ -28,7 +28,7 @@ const TIMEOUT_MS: i32 = 6_000;
 /// Starts two producers with distinct transactional IDs, and a third that occasionally fences one of them by
 /// reusing its ID.
 pub(super) fn start(wire: &Wire) {
-    for (id, version, rest_ms) in
+    for (id, version, max_pause_ms) in
         [("one", Version::One, 300), ("two", Version::Two, 300), ("two", Version::Two, 9_000)]
     {
         let wire = wire.clone();
@@ -37,7 +37,7 @@ pub(super) fn start(wire: &Wire) {
 
         wire.clone().spawn(async move {
             while wire.0.is_faulty.get() {
-                wire.sleep(50 + wire.below(rest_ms)).await;
+                wire.sleep(50 + wire.below(max_pause_ms)).await;
                 let _ = Instance::live(&wire, &id, version).await;
             }
             wire.0.ledger.borrow_mut().producers -= 1;
@@ -58,8 +58,8 @@ impl Instance {
     /// Writes transactions until the producer is fenced, cannot determine an outcome, or crashes.
     async fn live(wire: &Wire, id: &Str, version: Version) -> Result<(), ErrorCode> {
         let fresh = wire.0.ledger.borrow_mut().fresh_producer_id();
-        let init = move |it: &mut Transactions, id: &Str, turn: &mut _| {
-            it.init(id, TIMEOUT_MS, None, Some(fresh), turn)
+        let init = move |state: &mut Transactions, id: &Str, context: &mut _| {
+            state.init(id, TIMEOUT_MS, None, Some(fresh), context)
         };
         let producer = coordinate(wire, id, false, init).await?;
 
@@ -121,17 +121,19 @@ impl Instance {
     }
 
     async fn end(&self, number: i64, commit: bool) -> Result<Producer, ErrorCode> {
-        let note = |fate| self.wire.0.ledger.borrow_mut().of(number).fate = fate;
-        note(if commit { Fate::Unknown } else { Fate::Open });
+        let set_outcome = |outcome| self.wire.0.ledger.borrow_mut().of(number).fate = outcome;
+        set_outcome(if commit { Fate::Unknown } else { Fate::Open });
 
         let producer = self.producer;
-        let how = (commit, self.version);
+        let end_kind = (commit, self.version);
         // In version 1, a delayed EndTxn is indistinguishable from the next transaction's EndTxn.
         let may_be_late = self.version == Version::Two || self.wire.0.broken == Broken::LateEnd;
-        let end = move |it: &mut Transactions, id: &Str, turn: &mut _| it.end(id, producer, how, None, turn);
+        let end = move |state: &mut Transactions, id: &Str, context: &mut _| {
+            state.end(id, producer, end_kind, None, context)
+        };
         let next = coordinate(&self.wire, &self.id, may_be_late, end).await?;
 
-        note(if commit { Fate::Committed } else { Fate::Aborted });
+        set_outcome(if commit { Fate::Committed } else { Fate::Aborted });
         Ok(next)
     }
 
@@ -144,13 +146,13 @@ impl Instance {
 
         // Offset commits have no sequence number. In version 1, a delayed first attempt would become part of
         // a later transaction.
-        let may_repeat = self.version == Version::Two || matches!(payload, Payload::Batch(_));
-        for _ in 0..if may_repeat { 8 } else { 1 } {
+        let may_retry = self.version == Version::Two || matches!(payload, Payload::Batch(_));
+        for _ in 0..if may_retry { 8 } else { 1 } {
             match self.attempt(partition.clone(), sequence, payload.clone()).await {
                 Err(error) if error.is_retriable() || error == ErrorCode::ConcurrentTransactions => {
                     self.wire.sleep(100).await;
                 }
-                answer => return answer,
+                result => return result,
             }
         }
         Err(ErrorCode::RequestTimedOut)
@@ -164,8 +166,10 @@ impl Instance {
             let adds = this.version == Version::Two;
             let found =
                 broker.partitions.find(&partition.0, partition.1).ok_or(ErrorCode::NotLeaderOrFollower);
-            let guard = found.and_then(|it| {
-                it.begin_verification(id, epoch, sequence, adds, clock::now()).map_err(|it| it.code())
+            let guard = found.and_then(|replica| {
+                replica
+                    .begin_verification(id, epoch, sequence, adds, clock::now())
+                    .map_err(|error| error.code())
             });
 
             let verifier = std::sync::Arc::clone(&broker.senders.verifier);
@@ -185,8 +189,8 @@ impl Instance {
     async fn add(&self, partition: (Str, i32)) -> Result<(), ErrorCode> {
         let producer = self.producer;
         let version = self.version;
-        let add = move |it: &mut Transactions, id: &Str, turn: &mut WriteContext<Transactions>| {
-            Ok(it.add(id, producer, std::slice::from_ref(&partition), version, turn)?)
+        let add = move |state: &mut Transactions, id: &Str, context: &mut WriteContext<Transactions>| {
+            Ok(state.add(id, producer, std::slice::from_ref(&partition), version, context)?)
         };
         coordinate(&self.wire, &self.id, true, add).await
     }
@@ -194,8 +198,8 @@ impl Instance {
     fn append(&self, broker: &mut Broker, index: i32, guard: Option<Guard>, payload: Payload) -> Replicated {
         let offset = match payload {
             Payload::Batch(batch) => {
-                let append = |it: &std::sync::Arc<Partition>| {
-                    it.append_verified(batch, Origin::Client, RequiredAcks::All, guard, clock::now())
+                let append = |replica: &std::sync::Arc<Partition>| {
+                    replica.append_verified(batch, Origin::Client, RequiredAcks::All, guard, clock::now())
                 };
                 return replicated(broker, ATOMIC, index, append);
             }
@@ -221,12 +225,12 @@ impl Instance {
         };
 
         let writer = Writer { producer_id: self.producer.id, producer_epoch: self.producer.epoch, guard };
-        let fates = broker.groups.ask(&self.id, move |shard, turn, reply| {
-            turn.in_transaction(writer);
-            let fates = shard.commit(commit, turn);
-            turn.answer(reply, fates);
+        let results = broker.groups.ask(&self.id, move |shard, context, reply| {
+            context.in_transaction(writer);
+            let results = shard.commit(commit, context);
+            context.answer(reply, results);
         });
-        fates.map(only).boxed_local()
+        results.map(only).boxed_local()
     }
 }
 
@@ -243,21 +247,23 @@ async fn coordinate<T: Send + 'static>(
     wire: &Wire,
     id: &Str,
     may_be_late: bool,
-    decision: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> Result<T, Refusal>
+    operation: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> Result<T, Refusal>
     + Clone
     + Send
     + 'static,
 ) -> Result<T, ErrorCode> {
     for _ in 0..8 {
         let id = id.clone();
-        let decision = decision.clone();
-        let decide = move |it: &mut Transactions, turn: &mut WriteContext<Transactions>, reply: Reply<T>| {
-            it.when_complete(&id.clone(), turn, move |it, turn| {
-                let told = |refusal| {
+        let operation = operation.clone();
+        let decide = move |it: &mut Transactions,
+                           context: &mut WriteContext<Transactions>,
+                           reply: Reply<T>| {
+            it.when_complete(&id.clone(), context, move |state, context| {
+                let error_code = |refusal| {
                     if let Refusal::Error(error) = refusal { error } else { ErrorCode::UnknownServerError }
                 };
-                let answer = decision(it, &id, turn).map_err(told);
-                turn.answer(reply, answer);
+                let result = operation(state, &id, context).map_err(error_code);
+                context.answer(reply, result);
             });
         };
 
@@ -266,7 +272,7 @@ async fn coordinate<T: Send + 'static>(
             Err(error) if error.is_retriable() || error == ErrorCode::ConcurrentTransactions => {
                 wire.sleep(100).await;
             }
-            answer => return answer,
+            result => return result,
         }
     }
     Err(ErrorCode::RequestTimedOut)

@@ -71,36 +71,38 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    fn check(&mut self, holds: bool, fault: impl FnOnce() -> String) {
-        self.fault = self.fault.take().or_else(|| (!holds).then(fault));
+    fn check(&mut self, condition: bool, describe: impl FnOnce() -> String) {
+        self.fault = self.fault.take().or_else(|| (!condition).then(describe));
     }
 
-    pub(super) fn report(&self, books: &mut Books, is_void: bool) -> Result<(), Violation> {
-        books.counters.finished_records = self.lines.values().map(|it| it.stored_start.unsigned_abs()).sum();
-        let counts = self.lines.values().flat_map(|it| it.delivered.values());
-        books.counters.redeliveries = counts.map(|count| count - 1).sum();
+    pub(super) fn report(&self, checker: &mut Books, is_exempt: bool) -> Result<(), Violation> {
+        checker.counters.finished_records =
+            self.lines.values().map(|state| state.stored_start.unsigned_abs()).sum();
+        let counts = self.lines.values().flat_map(|state| state.delivered.values());
+        checker.counters.redeliveries = counts.map(|count| count - 1).sum();
 
-        let is_void = is_void || books.is_void(SHARE_STATE_TOPIC);
-        ensure(is_void || self.fault.is_none(), || self.fault.clone().unwrap_or_default())
+        let is_exempt = is_exempt || checker.is_void(SHARE_STATE_TOPIC);
+        ensure(is_exempt || self.fault.is_none(), || self.fault.clone().unwrap_or_default())
     }
 
     /// Returns the reason if the group has not converged. Every record must be finished, and must have been
     /// delivered at least once.
-    pub(super) fn lack(&self, books: &Books) -> Option<String> {
+    pub(super) fn lack(&self, checker: &Books) -> Option<String> {
         let is_done =
-            |line: &Line| line.stored_start == RECORDS && (0..RECORDS).eq(line.delivered.keys().copied());
-        let starts: Vec<_> = self.lines.values().map(|it| it.stored_start).collect();
-        let is_all_done = partitions_of(ATOMIC).all(|at| self.lines.get(&at).is_some_and(is_done));
-        (!is_all_done && !books.is_void(SHARE_STATE_TOPIC)).then(|| format!("{GROUP} stands at {starts:?}"))
+            |state: &Line| state.stored_start == RECORDS && (0..RECORDS).eq(state.delivered.keys().copied());
+        let starts: Vec<_> = self.lines.values().map(|state| state.stored_start).collect();
+        let is_all_done =
+            partitions_of(ATOMIC).all(|partition| self.lines.get(&partition).is_some_and(is_done));
+        (!is_all_done && !checker.is_void(SHARE_STATE_TOPIC)).then(|| format!("{GROUP} stands at {starts:?}"))
     }
 }
 
 pub(super) fn start(wire: &Wire) {
-    for seat in 0..MEMBERS {
+    for slot in 0..MEMBERS {
         let wire = wire.clone();
         wire.clone().spawn(async move {
-            for life in 0.. {
-                live(&wire, format!("worker-{seat}-{life}").into()).await;
+            for incarnation in 0.. {
+                live(&wire, format!("worker-{slot}-{incarnation}").into()).await;
             }
         });
     }
@@ -116,34 +118,40 @@ async fn live(wire: &Wire, id: Str) {
             topics: Some([ATOMIC.into()].into()),
             ..Heartbeat::default()
         };
-        match wire.decide(|shard, turn| shard.share_heartbeat(&GROUP.into(), request, turn)).await {
-            Ok(Ok((beat, initialisation))) => {
-                (epoch, assigned) = (beat.epoch, beat.assignment.unwrap_or(assigned));
-                initialisation.into_iter().for_each(|asked| wire.spawn(initialise(wire.clone(), asked)));
+        match wire.decide(|shard, context| shard.share_heartbeat(&GROUP.into(), request, context)).await {
+            Ok(Ok((response, initializations))) => {
+                (epoch, assigned) = (response.epoch, response.assignment.unwrap_or(assigned));
+                initializations
+                    .into_iter()
+                    .for_each(|initialization| wire.spawn(initialise(wire.clone(), initialization)));
             }
             Ok(Err(_)) => epoch = JOIN_EPOCH,
             Err(_) => {}
         }
 
-        for at in &assigned {
-            work(wire, &id, *at).await;
+        for partition in &assigned {
+            work(wire, &id, *partition).await;
         }
         wire.sleep(if wire.0.is_faulty.get() { 400 } else { 100 }).await;
     }
 }
 
-async fn initialise(wire: Wire, asked: Initialisation) {
-    let request = async |it: &Persister<_>| Ok(it.initialise(&GROUP.into(), &asked).await);
+async fn initialise(wire: Wire, initialization: Initialisation) {
+    let request =
+        async |persister: &Persister<_>| Ok(persister.initialise(&GROUP.into(), &initialization).await);
     let outcomes = ask(&wire, To::Leader(OFFSETS_TOPIC.into(), 0), request).await;
-    let has_worked = outcomes.is_ok_and(|all| all.values().all(Result::is_ok));
-    let _ =
-        wire.decide(move |shard, turn| shard.on_initialised(&GROUP.into(), &asked, has_worked, turn)).await;
+    let succeeded = outcomes.is_ok_and(|all| all.values().all(Result::is_ok));
+    let _ = wire
+        .decide(move |shard, context| {
+            shard.on_initialised(&GROUP.into(), &initialization, succeeded, context)
+        })
+        .await;
 }
 
 /// Fetches records from a leader and acknowledges them.
-async fn work(wire: &Wire, id: &Str, at: TopicPartition) -> Option<()> {
-    let leader = leader(wire, at).await?;
-    let acquired = acquire(wire, id, at, &mut leader.borrow_mut());
+async fn work(wire: &Wire, id: &Str, partition: TopicPartition) -> Option<()> {
+    let leader = leader(wire, partition).await?;
+    let acquired = acquire(wire, id, partition, &mut leader.borrow_mut());
     wire.sleep(if wire.fails(15) { 4_000 } else { wire.below(50) }).await;
 
     let kinds = [Acknowledgement::Release, Acknowledgement::Reject];
@@ -156,7 +164,7 @@ async fn work(wire: &Wire, id: &Str, at: TopicPartition) -> Option<()> {
         let start = leader.records.start();
         leader
             .records
-            .acknowledge(id, &Vec::from_iter(acquired.iter().map(|it| it.with(value))), &LIMITS, now)
+            .acknowledge(id, &Vec::from_iter(acquired.iter().map(|span| span.with(value))), &LIMITS, now)
             .ok()?;
 
         for offset in offsets().filter(|offset| *offset >= start) {
@@ -173,23 +181,27 @@ async fn work(wire: &Wire, id: &Str, at: TopicPartition) -> Option<()> {
 
     let version = update.version;
     let start = update.start;
-    let written = ask(wire, broker_of(epochs.0), async |it| it.write(&key(at), epochs, &update).await).await;
+    let written = ask(wire, broker_of(epochs.0), async |persister| {
+        persister.write(&key(partition), epochs, &update).await
+    })
+    .await;
 
     let mut queue = wire.0.queue.borrow_mut();
-    let line = queue.lines.get_mut(&at)?;
+    let state = queue.lines.get_mut(&partition)?;
     match written {
         Ok(()) => {
             leader.borrow_mut().records.on_stored(version);
-            line.stored_start = line.stored_start.max(start);
-            line.accepted
-                .extend(offsets().filter(|_| value == Acknowledgement::Accept).map(|it| (it, epochs.0)));
+            state.stored_start = state.stored_start.max(start);
+            state.accepted.extend(
+                offsets().filter(|_| value == Acknowledgement::Accept).map(|offset| (offset, epochs.0)),
+            );
         }
-        Err(_) => line.leaders.retain(|other| !Rc::ptr_eq(other, &leader)),
+        Err(_) => state.leaders.retain(|other| !Rc::ptr_eq(other, &leader)),
     }
     Some(())
 }
 
-fn acquire(wire: &Wire, id: &Str, at: TopicPartition, leader: &mut Leader) -> Vec<Span<i16>> {
+fn acquire(wire: &Wire, id: &Str, partition: TopicPartition, leader: &mut Leader) -> Vec<Span<i16>> {
     let now = wire.0.now.get();
     let mut queue = wire.0.queue.borrow_mut();
     leader.records.expire(&LIMITS, now);
@@ -197,26 +209,27 @@ fn acquire(wire: &Wire, id: &Str, at: TopicPartition, leader: &mut Leader) -> Ve
 
     let batches: Vec<_> = (from / 5..RECORDS / 5)
         .take(6)
-        .map(|it| Span { first: it * 5, last: it * 5 + 4, value: true })
+        .map(|batch| Span { first: batch * 5, last: batch * 5 + 4, value: true })
         .collect();
-    let wish = AcquireRequest {
+    let request = AcquireRequest {
         member: id.clone(),
         records: 1 + wire.below(8),
         is_exact: wire.below(2) == 0,
         range_size: 5,
     };
-    let acquired = leader.records.acquire(&wish, from, &batches, &LIMITS, now);
+    let acquired = leader.records.acquire(&request, from, &batches, &LIMITS, now);
 
     for (offset, count) in
-        acquired.iter().flat_map(|it| (it.first..=it.last).map(|offset| (offset, it.value)))
+        acquired.iter().flat_map(|span| (span.first..=span.last).map(|offset| (offset, span.value)))
     {
         let before = leader.holders.insert(offset, (id.clone(), now + i64::from(LIMITS.lock_ms)));
         queue.check(before.is_none_or(|(_, until)| until <= now), || format!("{offset} has two holders"));
         queue.check(count <= LIMITS.deliveries, || format!("{offset} is delivered {count} times"));
         // A stale leader cannot know which records were accepted through its successor.
-        let is_open = queue.lines[&at].accepted.get(&offset).is_none_or(|epoch| leader.epochs.0 < *epoch);
+        let is_open =
+            queue.lines[&partition].accepted.get(&offset).is_none_or(|epoch| leader.epochs.0 < *epoch);
         queue.check(is_open, || format!("{offset} comes back after it was accepted"));
-        *queue.lines.get_mut(&at).unwrap().delivered.entry(offset).or_default() += 1;
+        *queue.lines.get_mut(&partition).unwrap().delivered.entry(offset).or_default() += 1;
     }
 
     acquired
@@ -224,20 +237,22 @@ fn acquire(wire: &Wire, id: &Str, at: TopicPartition, leader: &mut Leader) -> Ve
 
 /// Picks the leader for a member's request. Occasionally that is a stale leader, or a new one that must first
 /// load the state.
-async fn leader(wire: &Wire, at: TopicPartition) -> Option<Rc<RefCell<Leader>>> {
+async fn leader(wire: &Wire, partition: TopicPartition) -> Option<Rc<RefCell<Leader>>> {
     let (epoch, known_start) = {
         let mut queue = wire.0.queue.borrow_mut();
-        let line = queue.lines.entry(at).or_default();
-        let found = line.leaders.iter().rev().nth(usize::from(line.leaders.len() > 1 && wire.fails(3)));
+        let state = queue.lines.entry(partition).or_default();
+        let found = state.leaders.iter().rev().nth(usize::from(state.leaders.len() > 1 && wire.fails(3)));
         if found.is_some() && !wire.fails(20) {
             return found.cloned();
         }
 
-        line.epoch += 1;
-        (line.epoch, line.stored_start)
+        state.epoch += 1;
+        (state.epoch, state.stored_start)
     };
 
-    let stored = ask(wire, broker_of(epoch), async |it| it.read(&key(at), epoch).await).await.ok()?;
+    let stored = ask(wire, broker_of(epoch), async |persister| persister.read(&key(partition), epoch).await)
+        .await
+        .ok()?;
     let start = stored.start_offset.max(0);
     let mut queue = wire.0.queue.borrow_mut();
     queue.check(start >= known_start, || format!("the start offset falls from {known_start} to {start}"));
@@ -248,7 +263,7 @@ async fn leader(wire: &Wire, at: TopicPartition) -> Option<Rc<RefCell<Leader>>> 
         records,
         holders: BTreeMap::new(),
     }));
-    queue.lines.get_mut(&at)?.leaders.push(Rc::clone(&leader));
+    queue.lines.get_mut(&partition)?.leaders.push(Rc::clone(&leader));
     Some(leader)
 }
 
@@ -262,7 +277,7 @@ async fn ask<T>(
     let persister = wire.call(to, false, find).await?;
     // The broker may crash during the call.
     match select(pin!(request(&persister)), pin!(wire.sleep(3 * RESPONSE_TIMEOUT_MS))).await {
-        Either::Left((answer, _)) => answer,
+        Either::Left((result, _)) => result,
         Either::Right(_) => Err(ErrorCode::NetworkException),
     }
 }

@@ -20,13 +20,13 @@ pub(super) fn start(wire: &Wire, brokers: i32) {
     wire.clone().spawn(async move {
         for offset in (0..).take_while(|_| wire.0.is_faulty.get()) {
             wire.sleep(200 + wire.below(600)).await;
-            let committed = wire.decide(move |shard, turn| shard.commit(commit(offset), turn)).await;
+            let committed = wire.decide(move |shard, context| shard.commit(commit(offset), context)).await;
             if only(committed.flatten()).is_err() {
                 continue;
             }
 
-            let answers = join_all((1..=brokers).map(|id| fetch(&wire, id))).await;
-            if let Some(old) = answers.into_iter().flatten().find(|it| *it < Some(offset)) {
+            let responses = join_all((1..=brokers).map(|id| fetch(&wire, id))).await;
+            if let Some(old) = responses.into_iter().flatten().find(|fetched| *fetched < Some(offset)) {
                 let violation = format!("the stable offset is {old:?} after {offset} was committed");
                 wire.0.stale_read.borrow_mut().get_or_insert(violation);
             }
@@ -54,8 +54,11 @@ async fn fetch(wire: &Wire, broker: i32) -> Result<Option<i64>, ErrorCode> {
     let handle = move |broker: &mut Broker, _| {
         let log = broker.groups.coordinator.log_of(GROUP);
         let leadership_check = Arc::clone(&broker.senders.leadership_check);
-        let read = broker.groups.ask(GROUP, |shard, turn, reply| {
-            turn.answer(reply, Ok(shard.committed(&GROUP.into(), &TOPIC.into(), 0).map(|it| it.offset)));
+        let read = broker.groups.ask(GROUP, |shard, context, reply| {
+            context.answer(
+                reply,
+                Ok(shard.committed(&GROUP.into(), &TOPIC.into(), 0).map(|commit| commit.offset)),
+            );
         });
 
         async move {

@@ -65,28 +65,28 @@ impl Backups {
         id: PointId,
         expectation: &Expectation,
         ledger: &Ledger,
-        books: &mut Books,
+        checker: &mut Books,
     ) -> Result<(), Violation> {
         let unknown = Expectation::default();
         let mut expectation = expectation;
         let mut next = self.is_retained(id).then_some(id.sequence);
         while let Some(sequence) = next {
             let restored = self.restore(sequence)?;
-            let checked = restored.check(expectation, &self.keyed, ledger, books);
+            let checked = restored.check(expectation, &self.keyed, ledger, checker);
             checked.map_err(|why| format!("point {}: {why}", restored.id.sequence))?;
             self.checked.insert(restored.id, restored.checksum());
-            books.counters.restored_points += 1;
-            books.counters.complete_points += u64::from(restored.is_complete);
+            checker.counters.restored_points += 1;
+            checker.counters.complete_points += u64::from(restored.is_complete);
             self.has_caught_up |= expectation.is_healed && restored.is_complete && !restored.needs_lost_pack;
 
             let previous = sequence - 1;
-            let is_unchecked = previous > 0 && self.checked.keys().all(|it| it.sequence != previous);
+            let is_unchecked = previous > 0 && self.checked.keys().all(|point| point.sequence != previous);
             next = (is_unchecked && self.age_ms(restored.id) < RETENTION_MS).then_some(previous);
             expectation = &unknown;
         }
 
         // Garbage collection comes closest to this one.
-        let retained = self.checked.iter().rev().take_while(|(it, _)| self.is_retained(**it));
+        let retained = self.checked.iter().rev().take_while(|(point, _)| self.is_retained(**point));
         let Some((oldest, checksum)) = retained.last() else { return Ok(()) };
         ensure(self.restore(oldest.sequence)?.checksum() == *checksum, || format!("{oldest:?} has changed"))
     }
@@ -97,9 +97,9 @@ impl Backups {
 
     /// The time from a point to the newest checked one. A clock jump may cost one interval.
     fn age_ms(&self, id: PointId) -> i64 {
-        let times = self.checked.range(id..).map(|(it, _)| it.time.0);
+        let times = self.checked.range(id..).map(|(point, _)| point.time.0);
         let steps = [id.time.0].into_iter().chain(times.clone()).zip(times).map(|(from, to)| to - from);
-        steps.map(|it| if it.abs() > DAY_MS / 2 { INTERVAL_MS } else { it }).sum()
+        steps.map(|step| if step.abs() > DAY_MS / 2 { INTERVAL_MS } else { step }).sum()
     }
 
     /// With the lost packs put back, every point is exact. Without them it lacks only their records.
@@ -156,7 +156,15 @@ impl Backups {
 
 impl Restored {
     fn checksum(&self) -> u32 {
-        crc32c(&self.logs.values().flat_map(|(_, all)| all).map(|it| &*it.bytes).collect::<Vec<_>>().concat())
+        crc32c(
+            &self
+                .logs
+                .values()
+                .flat_map(|(_, all)| all)
+                .map(|batch| &*batch.bytes)
+                .collect::<Vec<_>>()
+                .concat(),
+        )
     }
 
     fn check(
@@ -164,16 +172,16 @@ impl Restored {
         expectation: &Expectation,
         keyed: &[(i64, KeyedView)],
         ledger: &Ledger,
-        books: &Books,
+        checker: &Books,
     ) -> Result<(), Violation> {
         for (id, (log, all)) in
-            self.logs.iter().filter(|(id, _)| &*id.0 != OFFSETS_TOPIC && !books.is_part_void(&id.0, id.1))
+            self.logs.iter().filter(|(id, _)| &*id.0 != OFFSETS_TOPIC && !checker.is_part_void(&id.0, id.1))
         {
             // The restore has added the markers with the point's time.
             let original: Vec<_> =
-                all.iter().filter(|it| it.header.max_timestamp != self.id.time.0).collect();
+                all.iter().filter(|batch| batch.header.max_timestamp != self.id.time.0).collect();
             let end = log.end_offset().0 - i64::try_from(all.len() - original.len()).unwrap();
-            books.check_restored(id, log.start_offset().0..end, &original)?;
+            checker.check_restored(id, log.start_offset().0..end, &original)?;
 
             let expected = expectation.ends.get(id).copied().filter(|_| self.is_complete).unwrap_or(0);
             ensure(end >= expected, || format!("{id:?} ends at {end}, but {expected} was committed before"))?;
@@ -182,7 +190,7 @@ impl Restored {
         for it in self
             .offsets
             .iter()
-            .filter(|it| it.group == READERS && !books.is_part_void(TOPIC, it.partition.index))
+            .filter(|commit| commit.group == READERS && !checker.is_part_void(TOPIC, commit.partition.index))
         {
             let end = self.logs[&(TOPIC.into(), it.partition.index)].0.end_offset().0;
             ensure(it.offset <= end, || format!("{it:?} is beyond the data, which ends at {end}"))?;
@@ -193,7 +201,7 @@ impl Restored {
         }
 
         self.check_keyed(&keyed[expectation.first_view..])?;
-        if is_void(books) { Ok(()) } else { self.check_transactions(expectation, ledger) }
+        if is_void(checker) { Ok(()) } else { self.check_transactions(expectation, ledger) }
     }
 
     /// The backup can have more keys: a replica that was cleaned and then truncated has lost some.
@@ -201,37 +209,41 @@ impl Restored {
         let Some((log, all)) = self.logs.get(&(KEYED.into(), 0)) else { return Ok(()) };
         let end = log.end_offset().0;
         let own = view(all);
-        let views: Vec<_> = views.iter().filter(|(at, _)| *at == end).map(|(_, it)| it).collect();
-        let matches = views.iter().any(|it| it.iter().all(|(key, record)| own.get(key) == Some(record)));
+        let views: Vec<_> = views.iter().filter(|(at, _)| *at == end).map(|(_, view)| view).collect();
+        let matches = views.iter().any(|view| view.iter().all(|(key, record)| own.get(key) == Some(record)));
         ensure(matches, || format!("{KEYED} has {own:?} at {end}, its leader had {views:?}"))
     }
 
     fn check_transactions(&self, expectation: &Expectation, ledger: &Ledger) -> Result<(), Violation> {
-        let mut shown = BTreeMap::<_, Vec<i64>>::new();
+        let mut visible = BTreeMap::<_, Vec<i64>>::new();
         for (index, (log, all)) in
-            (0..ATOMIC_PARTITIONS).filter_map(|it| Some((it, self.logs.get(&(ATOMIC.into(), it))?)))
+            (0..ATOMIC_PARTITIONS).filter_map(|index| Some((index, self.logs.get(&(ATOMIC.into(), index))?)))
         {
             let aborted = log.aborted_transactions(log.start_offset(), log.end_offset()).unwrap();
-            for (at, batch) in
-                all.iter().enumerate().filter(|(_, it)| !it.header.is_control() && it.header.record_count > 0)
+            for (at, batch) in all
+                .iter()
+                .enumerate()
+                .filter(|(_, batch)| !batch.header.is_control() && batch.header.record_count > 0)
             {
                 let producer = batch.header.producer_id;
                 let offset = batch.header.base_offset;
-                let ends =
-                    all[at..].iter().any(|it| it.header.is_control() && it.header.producer_id == producer);
+                let ends = all[at..]
+                    .iter()
+                    .any(|later| later.header.is_control() && later.header.producer_id == producer);
                 ensure(ends, || format!("the transaction at {offset} of {ATOMIC}-{index} has no marker"))?;
 
-                if !aborted.iter().any(|it| {
-                    it.producer_id == producer && (it.first_offset.0..it.last_offset.0).contains(&offset)
+                if !aborted.iter().any(|txn| {
+                    txn.producer_id == producer && (txn.first_offset.0..txn.last_offset.0).contains(&offset)
                 }) {
                     let value = batch.records().unwrap().next().unwrap().unwrap().value.unwrap();
-                    shown.entry(index).or_default().push(str::from_utf8(&value).unwrap().parse().unwrap());
+                    visible.entry(index).or_default().push(str::from_utf8(&value).unwrap().parse().unwrap());
                 }
             }
         }
 
-        for (group, expected) in ledger.check_prefix(&shown, &expectation.transactions)? {
-            let found = self.offsets.iter().find(|it| *it.group == *group).map(|it| it.offset);
+        for (group, expected) in ledger.check_prefix(&visible, &expectation.transactions)? {
+            let found =
+                self.offsets.iter().find(|commit| *commit.group == *group).map(|commit| commit.offset);
             ensure(found == expected, || format!("{group} has the offset {found:?}, not {expected:?}"))?;
         }
         Ok(())
@@ -242,7 +254,7 @@ fn view(all: &[Batch]) -> KeyedView {
     let mut view = KeyedView::new();
     for batch in all {
         let records = batch.records().unwrap().map(Result::unwrap);
-        view.extend(records.map(|it| (it.key, (it.offset, batch.header.partition_leader_epoch))));
+        view.extend(records.map(|record| (record.key, (record.offset, batch.header.partition_leader_epoch))));
     }
     view
 }
@@ -252,11 +264,11 @@ pub(super) fn view_of_leader(partition: &Partition) -> Option<(i64, KeyedView)> 
     let sample = partition.backup_sample()?;
     let mut all = Vec::<Batch>::new();
     loop {
-        let next = all.last().map_or(sample.start, |it| Offset(it.header.next_offset()));
+        let next = all.last().map_or(sample.start, |batch| Offset(batch.header.next_offset()));
         match partition
             .read(next, 1 << 20, Isolation::ReadUncommitted, true)
             .ok()
-            .and_then(|it| it.records.read().ok())
+            .and_then(|read| read.records.read().ok())
         {
             None => return Some((sample.end.0, KeyedView::new())),
             Some(records) if records.is_empty() => return Some((sample.end.0, view(&all))),

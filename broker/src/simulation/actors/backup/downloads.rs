@@ -100,7 +100,7 @@ impl FaultyReplica<'_> {
         };
 
         self.fill(&mut prefix).await?;
-        prefix.seal().and_then(|it| log.finish_restore(it, NOW)).map_err(BackupError::unavailable)
+        prefix.seal().and_then(|sealed| log.finish_restore(sealed, NOW)).map_err(BackupError::unavailable)
     }
 
     /// Returns whether there may be more to copy.
@@ -135,7 +135,7 @@ impl FaultyReplica<'_> {
 
     fn tiered_outcomes(&self) -> Vec<(Bytes, bool)> {
         let all = self.tier.values().flat_map(|(content, _)| batches(content)).map(Result::unwrap);
-        let retained = all.filter(|it| it.header.next_offset() > self.plan.offsets.start.0).collect();
+        let retained = all.filter(|batch| batch.header.next_offset() > self.plan.offsets.start.0).collect();
         let aborted: Vec<_> = self.tier.values().flat_map(|(_, aborted)| aborted).copied().collect();
         outcomes(retained, &aborted)
     }
@@ -149,9 +149,9 @@ fn local_outcomes(log: &Log) -> Vec<(Bytes, bool)> {
 fn outcomes(all: Vec<Batch>, aborted: &[AbortedTxn]) -> Vec<(Bytes, bool)> {
     let outcome = |batch: Batch| {
         let header = batch.header;
-        let covers = |it: &AbortedTxn| {
-            it.producer_id == header.producer_id
-                && (it.first_offset.0..it.last_offset.0).contains(&header.base_offset)
+        let covers = |txn: &AbortedTxn| {
+            txn.producer_id == header.producer_id
+                && (txn.first_offset.0..txn.last_offset.0).contains(&header.base_offset)
         };
         (batch.bytes, !header.is_control() && aborted.iter().any(covers))
     };

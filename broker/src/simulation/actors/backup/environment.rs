@@ -58,7 +58,7 @@ impl BackupWorld {
         (state.now, state.is_faulty) = (now, is_faulty);
         for reader in std::mem::take(&mut state.image_readers) {
             let mut image = truth.clone();
-            state.entries.iter().for_each(|it| image.apply(&it.record()).unwrap());
+            state.entries.iter().for_each(|entry| image.apply(&entry.record()).unwrap());
             drop(reader.send(image));
         }
         std::mem::take(&mut state.sent)
@@ -74,7 +74,7 @@ impl BackupWorld {
 
     /// The backup as if the store had lost nothing. `None` if it has not.
     pub(super) fn repository_with_lost_packs(&self) -> Option<Repository> {
-        let mut objects = Some(self.state.lock().lost.clone()).filter(|it| !it.is_empty())?;
+        let mut objects = Some(self.state.lock().lost.clone()).filter(|lost| !lost.is_empty())?;
         objects.extend(self.objects.objects.lock().clone());
 
         let store = MemoryStore::default();
@@ -85,8 +85,8 @@ impl BackupWorld {
     /// Removes the pack at this position, counted around all packs.
     pub(super) fn lose_pack(&self, position: usize) {
         let mut objects = self.objects.objects.lock();
-        let key = objects.keys().rev().filter(|it| it.contains("/packs/")).cycle().nth(position).cloned();
-        self.state.lock().lost.extend(key.and_then(|it| objects.remove_entry(&it)));
+        let key = objects.keys().rev().filter(|key| key.contains("/packs/")).cycle().nth(position).cloned();
+        self.state.lock().lost.extend(key.and_then(|key| objects.remove_entry(&key)));
     }
 
     /// If the brokers share the error, no majority corrects the coordinator, as in a cluster of one node.
@@ -140,7 +140,7 @@ impl BackupCluster for BackupWorld {
     fn fresh_image(&self) -> BackupFuture<'_, Arc<MetadataImage>> {
         let (reader, image) = oneshot::channel();
         self.state.lock().image_readers.push(reader);
-        image.map(|it| Ok(Arc::new(it.unwrap()))).boxed()
+        image.map(|image| Ok(Arc::new(image.unwrap()))).boxed()
     }
 
     fn call(&self, broker: i32, request: BackupRequest) -> BackupFuture<'_, DescribeClusterResponse> {

@@ -51,7 +51,7 @@ pub(super) async fn check_damaged_restore(
     }
 
     let mut expected = outcomes(intact, plan.offsets.start);
-    expected.retain(|(offset, _)| !replica.lost.iter().any(|it| it.contains(offset)));
+    expected.retain(|(offset, _)| !replica.lost.iter().any(|range| range.contains(offset)));
     let found = outcomes(&replica.batches, plan.offsets.start);
     let is_ordered =
         replica.batches.is_sorted_by(|one, next| one.header.next_offset() <= next.header.base_offset);
@@ -71,9 +71,10 @@ fn outcomes(all: &[Batch], start: Offset) -> Vec<BatchOutcome> {
         }
 
         let later = if header.is_transactional() { &all[at..] } else { &[] };
-        let mut markers =
-            later.iter().filter(|it| it.header.is_control() && it.header.producer_id == header.producer_id);
-        let key = markers.find_map(|it| it.records().unwrap().next()?.unwrap().key);
+        let mut markers = later
+            .iter()
+            .filter(|batch| batch.header.is_control() && batch.header.producer_id == header.producer_id);
+        let key = markers.find_map(|marker| marker.records().unwrap().next()?.unwrap().key);
         outcomes.push((Offset(header.last_offset()), key));
     }
     outcomes

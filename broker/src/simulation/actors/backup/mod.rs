@@ -150,7 +150,7 @@ async fn commit_high_watermarks(wire: Wire, partition: i32) {
                 broker
                     .partitions
                     .find(TOPIC, partition)
-                    .map(|it| it.high_watermark().0)
+                    .map(|replica| replica.high_watermark().0)
                     .ok_or(ErrorCode::NotLeaderOrFollower),
             )
         };
@@ -175,7 +175,7 @@ async fn commit_high_watermarks(wire: Wire, partition: i32) {
                     metadata,
                 }],
             };
-            drop(wire.decide(|shard, turn| shard.commit(commit, turn)).await);
+            drop(wire.decide(|shard, context| shard.commit(commit, context)).await);
             committed = offset;
         }
     }
@@ -226,7 +226,7 @@ fn handle(
     });
 
     // The first poll runs on this node's clock, and hands the coordinators their jobs.
-    heard(&mut response).map_or_else(|| response as _, |it| ready(it).boxed_local())
+    heard(&mut response).map_or_else(|| response as _, |response| ready(response).boxed_local())
 }
 
 impl World {
@@ -247,7 +247,7 @@ impl World {
             });
         }
 
-        backups.failure.take().map_or(Ok(()), |it| Err(format!("the backup fails: {it}")))?;
+        backups.failure.take().map_or(Ok(()), |failure| Err(format!("the backup fails: {failure}")))?;
         for (id, expectation) in std::mem::take(&mut backups.taken) {
             backups.check_up_to(id, &expectation, &wire.0.ledger.borrow(), &mut self.books)?;
         }
@@ -257,8 +257,13 @@ impl World {
     /// What keeps the backup from being current, once the faults are over.
     pub(in crate::simulation) fn backup_lack(&self) -> Option<String> {
         let backups = self.client.actors.backups.as_ref()?.borrow();
-        let is_led =
-            self.books.truth.topics.iter().flat_map(|it| it.partitions.values()).all(|it| it.leader >= 0);
+        let is_led = self
+            .books
+            .truth
+            .topics
+            .iter()
+            .flat_map(|topic| topic.partitions.values())
+            .all(|partition| partition.leader >= 0);
         (is_led && !backups.has_caught_up)
             .then(|| "the backup has no complete point with all its packs since the faults".to_owned())
     }

@@ -1,4 +1,4 @@
-//! Transactions as partitions see them, without a coordinator: the test sends the markers.
+//! The partition side of transactions. There is no coordinator, so the tests write the markers themselves.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const LAG: &str = "kafka_cluster_partition_laststableoffsetlag{topic=\"t\",parti
 const LATE: &str = "kafka_server_replicamanager_partitionswithlatetransactionscount";
 const VERIFICATIONS: &str = "kafka_server_addpartitionstotxnmanager_verification";
 
-/// One record of a transaction of the producer, under epoch 0.
+/// A request with one transactional record, with producer epoch 0.
 fn in_transaction(partition: i32, producer: i64, value: &str) -> ProduceRequest {
     let mut records = BatchBuilder::new(0).producer(producer, 0, 0).transactional(true);
     records.push(Record {
@@ -39,7 +39,7 @@ async fn produce(client: &mut Client, request: &ProduceRequest, version: i16) ->
     partitions.iter().map(|row| ErrorCode::try_from(row.error_code).unwrap()).collect()
 }
 
-/// Aborts in partition 0, and in one that does not exist.
+/// Writes an abort marker to partition 0 and to a nonexistent partition. Returns the result for partition 0.
 pub async fn abort(client: &mut Client, producer_id: i64, producer_epoch: i16, version: i16) -> ErrorCode {
     let topics = vec![WritableTxnMarkerTopic {
         name: "t".into(),
@@ -55,12 +55,13 @@ pub async fn abort(client: &mut Client, producer_id: i64, producer_epoch: i16, v
         ..Default::default()
     };
     let request = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
+
     let rows = client.call(&request, version).await.markers.remove(0).topics.remove(0).partitions;
     assert_eq!(rows[1].error_code, ErrorCode::UnknownTopicOrPartition.code());
     ErrorCode::try_from(rows[0].error_code).unwrap()
 }
 
-/// Of the only producer of partition 0: the coordinator's epoch, and where its transaction begins.
+/// The coordinator epoch and transaction start offset of the only producer on partition 0.
 async fn described(client: &mut Client) -> (i32, i64) {
     let topics = vec![TopicRequest { name: "t".into(), partition_indexes: vec![0], ..Default::default() }];
     let response = client.call(&DescribeProducersRequest { topics, ..Default::default() }, 0).await;
@@ -77,10 +78,12 @@ async fn a_marker_lets_those_go_on_who_wait_for_committed_records() {
     assert_eq!(produce(&mut client, &in_transaction(0, 7, "a"), 11).await, [ErrorCode::None]);
     assert_eq!(described(&mut client).await, (-1, 0));
     assert_eq!(scrape(&node).await[LAG], 1.0);
+
     let wait =
         FetchRequest { isolation_level: 1, min_bytes: 500, max_wait_ms: 600_000, ..fetch_request("t", 0, 0) };
     reader.send(&wait, 12).await;
     tokio::time::sleep(Duration::from_millis(50)).await;
+
     assert_eq!(
         abort(&mut client, 7, 0, 2).await,
         ErrorCode::InvalidProducerEpoch,
@@ -88,6 +91,7 @@ async fn a_marker_lets_those_go_on_who_wait_for_committed_records() {
     );
     assert_eq!(abort(&mut client, -1, 0, 2).await, ErrorCode::UnknownServerError);
     assert_eq!(abort(&mut client, 7, 0, 1).await, ErrorCode::None, "version 1 cannot say so");
+
     let data = reader.receive::<FetchRequest>(12).await.1.responses.remove(0).partitions.remove(0);
     let aborted: Vec<_> =
         data.aborted_transactions.iter().flatten().map(|it| (it.producer_id, it.first_offset)).collect();
@@ -102,6 +106,7 @@ async fn a_batch_that_no_coordinator_confirms_is_not_appended() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 2, &[]).await;
+
     let with = |other: ProduceRequest| {
         let mut request = in_transaction(0, 7, "a");
         request.topic_data.extend(other.topic_data);
@@ -114,17 +119,20 @@ async fn a_batch_that_no_coordinator_confirms_is_not_appended() {
             [ErrorCode::NotEnoughReplicas, ErrorCode::None]
         );
     }
+
     let metrics = scrape(&node).await;
     assert_eq!(
         ["failurerate_total", "timems_count"].map(|name| metrics[&format!("{VERIFICATIONS}{name}")]),
         [2.0; 2]
     );
+
     let two = with(in_transaction(1, 8, "b"));
     assert_eq!(produce(&mut client, &two, 9).await, [ErrorCode::InvalidProducerIdMapping; 2]);
     let nameless = ProduceRequest { transactional_id: None, ..in_transaction(0, 7, "a") };
     let refused = only_partition(client.call(&nameless, 9).await);
     assert_eq!(refused.error_code, ErrorCode::TransactionalIdAuthorizationFailed.code());
     assert_eq!(client.list_offset("t", 0, -1).await, 0);
+
     alter(&mut client, "", VERIFIES, Some("false")).await.unwrap();
     assert_eq!(
         produce(&mut client, &mixed, 12).await[0],
@@ -140,6 +148,7 @@ async fn a_broker_sends_markers_to_itself() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 2, &[]).await;
+
     let marker = Marker {
         producer_id: 7,
         producer_epoch: 1,
@@ -149,6 +158,7 @@ async fn a_broker_sends_markers_to_itself() {
     };
     let markers = &node.node.broker().markers;
     let partitions = vec![("t".into(), 0), ("gone".into(), 0), ("t".into(), 1)];
+
     assert_eq!(markers.write(marker, partitions.clone()).await, Ok(()));
     assert_eq!((client.list_offset("t", 1, -1).await, described(&mut client).await), (1, (5, -1)));
     assert_eq!(markers.write(Marker { coordinator_epoch: 4, ..marker }, partitions).await, Err(Fenced));
@@ -169,6 +179,7 @@ pub async fn abort_with(client: &mut Client, topic: &str, tokens: &[MarkerToken]
     }];
     let marker = WritableTxnMarker { producer_id: 7, topics, coordinator_epoch: 5, ..Default::default() };
     let request = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
+
     let response = client.call(&request, 1).await;
     ErrorCode::try_from(response.markers[0].topics[0].partitions[0].error_code).unwrap()
 }
@@ -178,16 +189,19 @@ async fn a_marker_that_arrives_after_its_retry_does_not_end_the_next_transaction
     let node = TestNode::start_with(&[(VERIFIES, "false")]).await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
+
     let original = first_token(&node, "t");
     let retry = MarkerToken { generation: 1, ..original };
     assert_eq!(abort_with(&mut client, "t", &[retry]).await, ErrorCode::None);
     assert_eq!(produce(&mut client, &in_transaction(0, 7, "next"), 11).await, [ErrorCode::None]);
+
     let for_deleted_topic = MarkerToken { topic_id: Uuid::from_bytes([9; 16]), ..retry };
     for late in [original, MarkerToken { leader_epoch: 1, ..retry }, for_deleted_topic] {
         assert_eq!(abort_with(&mut client, "t", &[late]).await, ErrorCode::NotLeaderOrFollower, "{late:?}");
     }
     assert_eq!(abort_with(&mut client, "t", &[retry, retry]).await, ErrorCode::InvalidRequest);
     assert_eq!(described(&mut client).await, (5, 1), "the next transaction is still open");
+
     assert_eq!(abort_with(&mut client, "t", &[MarkerToken { sender: 2, ..original }]).await, ErrorCode::None);
     assert_eq!(described(&mut client).await, (5, -1));
     node.stop().await;
@@ -199,6 +213,7 @@ async fn the_group_coordinator_rejects_a_marker_that_arrives_after_its_retry() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic(OFFSETS, 1, &[("cleanup.policy", "compact")]).await;
+
     let original = first_token(&node, OFFSETS);
     let retry = MarkerToken { generation: 1, ..original };
     let loaded = async {
@@ -207,6 +222,7 @@ async fn the_group_coordinator_rejects_a_marker_that_arrives_after_its_retry() {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), loaded).await.expect("the coordinator loads");
+
     for late in [original, MarkerToken { leader_epoch: 1, ..retry }] {
         assert_eq!(abort_with(&mut client, OFFSETS, &[late]).await, ErrorCode::NotLeaderOrFollower);
     }
@@ -222,13 +238,16 @@ async fn a_transaction_that_outlasts_every_timeout_is_counted_until_it_is_aborte
         transactional_id: Some(Str::from("tx")),
         ..produce_request("t", 0, records.build(), -1)
     };
+
     let node = TestNode::start_with(&[(VERIFIES, "false")]).await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     assert_eq!(produce(&mut client, &old, 11).await, [ErrorCode::None]);
     assert_eq!(scrape(&node).await[LATE], 0.0);
+
     let node = node.restart(&[("transaction.max.timeout.ms", "60000")]).await;
     assert_eq!(scrape(&node).await[LATE], 1.0);
+
     assert_eq!(abort(&mut node.client().await, 7, 1, 2).await, ErrorCode::None);
     assert_eq!(scrape(&node).await[LATE], 0.0);
     node.stop().await;

@@ -13,6 +13,7 @@ async fn version_0_omits_offline_replicas() {
     client.create_on("t", &[1, 2]).await;
     broker.stop().await;
     controller.broker().catch_up().await;
+
     for (version, topics, error, replicas) in
         [(0, Some(Vec::new()), ErrorCode::ReplicaNotAvailable, &[1][..]), (1, None, ErrorCode::None, &[1, 2])]
     {

@@ -1,4 +1,4 @@
-//! `/metrics`: what happened is what is counted.
+//! The values reported at `/metrics`.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -27,11 +27,13 @@ pub async fn scrape_node(node: &Node) -> HashMap<String, f64> {
     let mut socket = TcpStream::connect(node.http_address().unwrap()).await.unwrap();
     let request = b"GET /metrics HTTP/1.1\r\nHost: broker\r\nConnection: close\r\n\r\n";
     socket.write_all(request).await.unwrap();
+
     let mut answer = String::new();
     socket.read_to_string(&mut answer).await.unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("HTTP/1.1 200 ") && head.contains("application/openmetrics-text"), "{head}");
     assert!(body.ends_with("# EOF\n"), "{body}");
+
     let samples = body.lines().filter(|line| !line.starts_with('#'));
     let sample = |line: &str| {
         let (name, value) = line.rsplit_once(' ').unwrap();
@@ -40,7 +42,7 @@ pub async fn scrape_node(node: &Node) -> HashMap<String, f64> {
     samples.map(sample).collect()
 }
 
-/// What changed from one scrape to the next; what was not there was 0.
+/// The increase of a sample between two scrapes. A sample missing from the first counts as 0.
 fn growth(before: &HashMap<String, f64>, after: &HashMap<String, f64>, name: &str) -> f64 {
     let after = after.get(name).unwrap_or_else(|| panic!("no {name}"));
     after - before.get(name).unwrap_or(&0.0)
@@ -53,8 +55,9 @@ async fn traffic_is_counted_by_topic_and_in_all() {
     client.create_topic("t", 2, &[]).await;
     client.create_topic("u", 1, &[]).await;
     assert_eq!(scrape(&node).await[IN], 0.0, "there from the start");
+
     client.produce("u", 0, batch(&["x"], None)).await;
-    // Whose answer is out, which is when the one before is counted.
+    // Once this response has arrived, the previous request has been counted.
     client.create_topic("v", 1, &[]).await;
     let before = scrape(&node).await;
     assert_eq!(before[IN], 1.0);
@@ -67,7 +70,7 @@ async fn traffic_is_counted_by_topic_and_in_all() {
     *damaged.last_mut().unwrap() ^= 1;
     assert_ne!(client.produce("t", 0, damaged.into()).await.error_code, 0);
     assert_ne!(client.produce("nowhere", 0, records).await.error_code, 0);
-    // A request is counted when its response is out: all but the last are by now.
+    // A request is counted after its response is sent, so this ensures that the produce requests are.
     assert_eq!(values(&client.fetch("t", 0, 0).await).len(), 3);
 
     let after = scrape(&node).await;
@@ -95,8 +98,10 @@ async fn the_state_of_the_node_is_what_it_is() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     let before = scrape(&node).await;
+
     client.create_topic("t", 3, &[]).await;
     client.produce("t", 1, batch(&["a", "b"], None)).await;
+
     let after = scrape(&node).await;
     let grew = |name: &str| growth(&before, &after, name);
     for name in ["partitioncount", "leadercount", "atminisrpartitioncount"] {
@@ -107,6 +112,7 @@ async fn the_state_of_the_node_is_what_it_is() {
     }
     assert_eq!(grew("kafka_controller_kafkacontroller_globaltopiccount"), 1.0);
     assert_eq!(grew("kafka_controller_kafkacontroller_globalpartitioncount"), 3.0);
+
     let states = [
         ("kafka_controller_kafkacontroller_activecontrollercount", 1.0),
         ("kafka_controller_kafkacontroller_activebrokercount", 1.0),
@@ -128,7 +134,7 @@ async fn the_state_of_the_node_is_what_it_is() {
     node.stop().await;
 }
 
-/// Their difference is what a group lags behind.
+/// The difference between the two is the consumer lag.
 #[tokio::test(flavor = "multi_thread")]
 async fn how_far_groups_are_is_told_beside_where_partitions_end() {
     let node = TestNode::start().await;
@@ -138,6 +144,7 @@ async fn how_far_groups_are_is_told_beside_where_partitions_end() {
     let group = "of \"a\"";
     ready(&mut client, group).await;
     assert_eq!(commit(&mut client, group, None, ("t", Uuid::ZERO), 1, 8).await, 0);
+
     let told = scrape(&node).await;
     for (name, expected) in [
         (r#"kafka_consumergroup_current_offset{consumergroup="of \"a\"",topic="t",partition="0"}"#, 1.0),
@@ -159,6 +166,7 @@ async fn controllers_tell_of_the_cluster_and_leaders_of_their_isrs() {
     client.create_topic("t", 1, &[]).await;
     let image = || pair.broker.broker().image();
     until("there", || image().topics.by_name("t").is_some()).await;
+
     let leader = image().topics.by_name("t").unwrap().partitions[&0].leader;
     let both = ReassignablePartition { replicas: Some(vec![3 - leader, leader]), ..Default::default() };
     let topic = ReassignableTopic { name: "t".into(), partitions: vec![both], ..Default::default() };
@@ -186,15 +194,18 @@ async fn connections_are_counted_while_they_are_open() {
     let mut first = node.client().await;
     first.create_topic("t", 1, &[]).await;
     assert_eq!(scrape(&node).await[CONNECTIONS], 1.0);
+
     let mut second = node.client().await;
     second.produce("t", 0, batch(&["x"], None)).await;
     assert_eq!(scrape(&node).await[CONNECTIONS], 2.0);
+
     drop(second);
     let begun = Instant::now();
     while scrape(&node).await[CONNECTIONS] > 1.0 {
         assert!(begun.elapsed() < TEST_TIMEOUT, "the broker notices that a client is gone");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+
     let created = "kafka_server_socket_server_metrics_connection_creation_total{listener=\"PLAINTEXT\"}";
     assert_eq!(scrape(&node).await[created], 2.0);
     node.stop().await;

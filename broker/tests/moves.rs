@@ -1,4 +1,4 @@
-//! Replicas that move between the directories of a node (AlterReplicaLogDirs), under load, through kills and
+//! Moving replicas between a node's log directories (AlterReplicaLogDirs), under load and across crashes and
 //! restarts.
 
 use std::path::Path;
@@ -57,7 +57,7 @@ pub async fn alter(client: &mut Client, path: String, topic: &str, partition: i3
     ErrorCode::try_from(answer.results[0].partitions[0].error_code).unwrap()
 }
 
-/// What lies in a directory of a partition.
+/// The DescribeLogDirs entries for one partition of `t` in `dir`.
 async fn described(client: &mut Client, dir: &str, partition: i32) -> Vec<DescribeLogDirsPartition> {
     let answer = client.call(&DescribeLogDirsRequest { topics: None, ..Default::default() }, 4).await;
     let found = answer.results.into_iter().filter(|result| *result.log_dir == *dir);
@@ -65,7 +65,7 @@ async fn described(client: &mut Client, dir: &str, partition: i32) -> Vec<Descri
     topics.flat_map(|topic| topic.partitions).filter(|row| row.partition_index == partition).collect()
 }
 
-/// Waits until the partition lies there, and nowhere else.
+/// Waits until the partition is stored only in the directory `to`.
 pub async fn until_moved(client: &mut Client, dir: &Path, to: &str, partition: i32) {
     let look = async {
         loop {
@@ -82,7 +82,7 @@ pub async fn until_moved(client: &mut Client, dir: &Path, to: &str, partition: i
     tokio::time::timeout(TEST_TIMEOUT, look).await.expect("it moves");
 }
 
-/// Where a partition does not lie.
+/// The directory that does not contain the partition.
 pub fn other(dir: &Path, partition: i32) -> &'static str {
     if dir.join(format!("d0/t-{partition}")).exists() { "d1" } else { "d0" }
 }
@@ -92,12 +92,14 @@ async fn partitions_move_to_and_fro_while_they_are_written_to() {
     let dir = tempfile::tempdir().unwrap();
     let (mut node, mut client) = start(dir.path(), &[]).await;
     client.create_topic("t", PARTITIONS, &[]).await;
+
     let mut written: Vec<Vec<String>> = vec![Vec::new(); 3];
     for round in 0..3 {
         let targets: Vec<_> = (0..PARTITIONS).map(|partition| other(dir.path(), partition)).collect();
         for (partition, target) in (0..).zip(&targets) {
             assert_eq!(alter(&mut client, path(dir.path(), target), "t", partition).await, ErrorCode::None);
         }
+
         for n in 0..150 {
             for (partition, written) in (0..).zip(&mut written) {
                 let value = format!("{round}/{n}/{}", "x".repeat(n * 13 % 900));
@@ -109,10 +111,12 @@ async fn partitions_move_to_and_fro_while_they_are_written_to() {
                 written.push(value);
             }
         }
+
         if round == 1 {
             node.stop().await;
             (node, client) = start(dir.path(), &[]).await;
         }
+
         for (partition, target) in (0..).zip(&targets) {
             until_moved(&mut client, dir.path(), target, partition).await;
         }
@@ -120,6 +124,7 @@ async fn partitions_move_to_and_fro_while_they_are_written_to() {
             let values = client.read_all("t", partition).await.into_iter().map(|(_, value)| value);
             assert_eq!(values.collect::<Vec<_>>(), *written, "round {round}");
         }
+
         let image = node.broker().controller.image();
         for (partition, target) in (0..).zip(&targets) {
             let directories = node.broker().partitions.directories();
@@ -143,12 +148,14 @@ async fn through_kills_nothing_acknowledged_is_lost() {
             client.create_topic("t", PARTITIONS, &[]).await;
         }
         check(&mut client, &acked).await;
+
         let moves: Vec<_> = (0..PARTITIONS)
             .map(|partition| (path(dir.path(), other(dir.path(), partition)), "t", partition))
             .collect();
         for row in client.call(&move_request(&moves), 1).await.results {
             assert_eq!(row.partitions[0].error_code, 0);
         }
+
         let kill = async {
             tokio::time::sleep(Duration::from_millis(40 + round * 60)).await;
             process.kill();
@@ -170,10 +177,12 @@ async fn through_kills_nothing_acknowledged_is_lost() {
         };
         tokio::join!(kill, load);
     }
+
     let process = Process::start(dir.path(), port, &[&dirs], None).await;
     let mut client = Client::connect(process.address).await;
     check(&mut client, &acked).await;
     assert!(acked.iter().map(Vec::len).sum::<usize>() > 100, "the load did something");
+
     for partition in 0..PARTITIONS {
         let goal = other(dir.path(), partition);
         assert_eq!(alter(&mut client, path(dir.path(), goal), "t", partition).await, ErrorCode::None);
@@ -182,7 +191,7 @@ async fn through_kills_nothing_acknowledged_is_lost() {
     check(&mut client, &acked).await;
 }
 
-/// Everything acknowledged is where it was acknowledged.
+/// Asserts that every acknowledged record is at its acknowledged offset.
 async fn check(client: &mut Client, acked: &[Vec<(i64, String)>]) {
     for (partition, acked) in (0..).zip(acked).filter(|(_, acked)| !acked.is_empty()) {
         let found: std::collections::HashMap<_, _> =
@@ -206,6 +215,7 @@ async fn what_cannot_be_moved_is_told_for_each_partition() {
         ("/nowhere".to_owned(), "elsewhere", 0),
         (path(dir.path(), "d0"), "unknown", 1),
     ];
+
     for version in [1, 2] {
         let answer = client.call(&move_request(&moves), version).await;
         let mut told: Vec<_> = answer
@@ -231,13 +241,14 @@ async fn what_cannot_be_moved_is_told_for_each_partition() {
         );
     }
     assert!(client.call(&AlterReplicaLogDirsRequest::default(), 2).await.results.is_empty());
-    // Made where it was asked for.
+
+    // Partitions that are created later go to the directories that were requested for them.
     client.create_topic("unknown", 2, &[]).await;
     assert!(dir.path().join("d1/unknown-0").exists() && dir.path().join("d0/unknown-1").exists());
     node.stop().await;
 }
 
-/// A node on which a partition of three large batches begins to move, at 1,000 bytes a second.
+/// Starts a node, and starts moving a partition of three large batches at 1,000 bytes per second.
 async fn begin_slow_move(dir: &Path, overrides: &[(&str, &str)]) -> (Node, Client, &'static str) {
     let (node, mut client) = start(dir, overrides).await;
     client.create_topic("t", 1, &[]).await;
@@ -245,9 +256,10 @@ async fn begin_slow_move(dir: &Path, overrides: &[(&str, &str)]) -> (Node, Clien
         let produced = client.produce("t", 0, batch(&[&"x".repeat(700_000)], None)).await;
         assert_eq!(produced.error_code, 0);
     }
+
     set(&mut client, BROKER, "", &[(RATE, "1000")]).await;
     let target = other(dir, 0);
-    // In effect here, too.
+    // Wait until the broker has applied the throttle.
     tokio::time::timeout(TEST_TIMEOUT, node.broker().catch_up()).await.unwrap();
     assert_eq!(alter(&mut client, path(dir, target), "t", 0).await, ErrorCode::None);
     (node, client, target)
@@ -258,6 +270,7 @@ async fn a_move_takes_no_more_than_configured() {
     let dir = tempfile::tempdir().unwrap();
     let (node, mut client, target) = begin_slow_move(dir.path(), &[]).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
+
     let rows = described(&mut client, &path(dir.path(), target), 0).await;
     assert!(rows[0].is_future_key && rows[0].offset_lag == 2, "{rows:?}");
     assert!((700_000..700_200).contains(&rows[0].partition_size), "{rows:?}");
@@ -265,6 +278,7 @@ async fn a_move_takes_no_more_than_configured() {
     let now = metrics();
     assert_eq!((now.partitions, now.max_lag, now.completed, now.failed), (1, 2, 0, 0), "{now:?}");
     assert!((1_400_000..1_400_400).contains(&now.left_bytes) && now.copied_bytes > 700_000, "{now:?}");
+
     set(&mut client, BROKER, "", &[(RATE, "1000000000")]).await;
     until_moved(&mut client, dir.path(), target, 0).await;
     let now = metrics();
@@ -281,6 +295,7 @@ async fn the_rate_of_moves_is_measured_over_the_configured_time() {
         let dir = tempfile::tempdir().unwrap();
         let (node, mut client, target) =
             begin_slow_move(dir.path(), &[(&*num, samples), (&*seconds, length)]).await;
+
         if moves {
             until_moved(&mut client, dir.path(), target, 0).await;
         } else {
@@ -292,7 +307,7 @@ async fn the_rate_of_moves_is_measured_over_the_configured_time() {
     }
 }
 
-/// Everything in a partition's segments.
+/// The concatenated contents of a partition's segments.
 fn bytes_of(dir: &Path) -> Vec<u8> {
     let mut files: Vec<_> = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.retain(|file| file.extension().is_some_and(|end| end == "log"));
@@ -320,6 +335,7 @@ async fn a_follower_moves_to_and_fro_and_stays_in_sync() {
     leader.create_on("t", &[1, 2]).await;
     until("the leader is there", || pair.controller.broker().partitions.find("t", 0).is_some()).await;
     until("the follower is there", || pair.broker.broker().partitions.find("t", 0).is_some()).await;
+
     let mut written = Vec::new();
     for round in 0..3 {
         let target = other(dir.path(), 0);
@@ -331,24 +347,29 @@ async fn a_follower_moves_to_and_fro_and_stays_in_sync() {
             assert_eq!(leader.produce("t", 0, batch(&[&value], None)).await.error_code, 0);
             written.push(value);
         }
+
         until_moved(&mut follower, dir.path(), target, 0).await;
         has_all(&pair, 2).await;
         let own = bytes_of(&dir.path().join(target).join("t-0"));
         assert!(own == bytes_of(&pair.dir.path().join("1/t-0")), "round {round}: the replicas differ");
+
         let image = pair.controller.broker().controller.image();
         let directories = pair.broker.broker().partitions.directories();
         let place = directories.iter().find(|one| one.path().ends_with(target)).unwrap();
         assert_eq!(image.partition("t", 0).unwrap().directory_of(2), Some(place.id()), "round {round}");
     }
+
     let shrinks = pair.controller.broker().partitions.context().isr_changes.counted().shrinks;
     assert_eq!(shrinks, 0, "a move costs no follower its place");
-    // It leads now, from where it has moved to.
+
+    // Make the moved replica the leader, and read from it.
     let moved = ReassignablePartition { replicas: Some(vec![2]), ..Default::default() };
     let topic = ReassignableTopic { name: "t".into(), partitions: vec![moved], ..Default::default() };
     let request =
         AlterPartitionReassignmentsRequest { timeout_ms: 10_000, topics: vec![topic], ..Default::default() };
     assert_eq!(leader.call(&request, 0).await.error_code, 0);
     until("it leads", || pair.broker.broker().partitions.find("t", 0).unwrap().leadership().here).await;
+
     let values = follower.read_all("t", 0).await.into_iter().map(|(_, value)| value);
     assert_eq!(values.collect::<Vec<_>>(), written);
     pair.stop().await;

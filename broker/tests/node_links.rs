@@ -1,5 +1,5 @@
-//! Listeners for nodes, where the node has a certificate: who comes by TLS is another node, and may do
-//! everything.
+//! Authentication on inter-node listeners. If the node has a cluster certificate, a peer that presents one
+//! too is treated as a node and has full access.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ async fn start(mounted: &Mounted, more: &[(&'static str, &str)]) -> TestNode {
     TestNode::start_with(&borrowed(&settings)).await
 }
 
-/// The settings of a node with this certificate, which believes `ours`.
+/// A TLS client config that presents `cert` and trusts `ca`.
 fn settings(made: &Made, ours: &Authority) -> Arc<ClientConfig> {
     Arc::new(identity(made, &ours.pem()).client().unwrap())
 }
@@ -36,6 +36,7 @@ async fn ask<R: Request>(
     let longest_answer = 1 << 20;
     let security = Security { encryption, login: None };
     let options = Options { client_id, deadline: TEST_TIMEOUT, longest_answer, security };
+
     Connection::open(&node.address.to_string(), options).await?.send(request).await
 }
 
@@ -45,6 +46,7 @@ async fn who_comes_with_a_certificate_of_the_cluster_is_a_node_and_may_do_everyt
     let other = Authority::new("other");
     let mounted = Mounted::new(&ours.peer("127.0.0.1"), &ours.pem());
     let node = start(&mounted, &[("authorizer.class.name", ACLS)]).await;
+
     let cluster =
         DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
     let plain = ask(&node, None, &cluster).await.unwrap();
@@ -60,6 +62,7 @@ async fn who_comes_with_a_certificate_of_the_cluster_is_a_node_and_may_do_everyt
 async fn plain_text_is_let_in_as_long_as_configured() {
     let ours = Authority::new("ours");
     let mounted = Mounted::new(&ours.peer("127.0.0.1"), &ours.pem());
+
     for (enabled, lets_in) in [("true", true), ("false", false)] {
         let node = start(&mounted, &[("ottla.nodes.plaintext.enable", enabled)]).await;
         let plain = ask(&node, None, &DescribeClusterRequest::default()).await;
@@ -76,6 +79,7 @@ async fn a_node_certificate_replaces_sasl_if_configured() {
     let other = Authority::new("other");
     let mounted = Mounted::new(&ours.peer("127.0.0.1"), &ours.pem());
     let module = r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="x" user_a="x";"#;
+
     for skips in [false, true] {
         let sasl = [
             ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
@@ -85,6 +89,7 @@ async fn a_node_certificate_replaces_sasl_if_configured() {
             ("ottla.nodes.tls.skip.sasl", &skips.to_string()),
         ];
         let node = start(&mounted, &sasl).await;
+
         let request = DescribeClusterRequest::default();
         let peer = ask(&node, Some(settings(&ours.peer("demo-1"), &ours)), &request).await;
         assert_eq!(peer.is_ok(), skips, "{peer:?}");
@@ -94,7 +99,8 @@ async fn a_node_certificate_replaces_sasl_if_configured() {
     }
 }
 
-/// What two nodes need to call each other by Kafka's keys: controllers by TLS, brokers by TLS and a password.
+/// Secures inter-node traffic with Kafka's standard properties: mutual TLS to the controller, and SASL_SSL
+/// between brokers.
 fn closed(dir: &std::path::Path, made: &Made, ours: &Authority) -> Vec<(&'static str, String)> {
     let file = |name: &str, text: String| {
         std::fs::write(dir.join(name), text).unwrap();
@@ -102,6 +108,7 @@ fn closed(dir: &std::path::Path, made: &Made, ours: &Authority) -> Vec<(&'static
     };
     let plain = "org.apache.kafka.common.security.plain.PlainLoginModule required";
     let module = format!("{plain} username=\"admin\" password=\"x\" user_admin=\"x\";");
+
     vec![
         ("listener.security.protocol.map", "PLAINTEXT:SASL_SSL,CONTROLLER:SSL".to_owned()),
         ("ssl.keystore.location", file("node.pem", made.pem())),
@@ -117,7 +124,7 @@ fn closed(dir: &std::path::Path, made: &Made, ours: &Authority) -> Vec<(&'static
 async fn nodes_call_each_other_by_tls_and_with_a_password_as_configured() {
     let ours = Authority::new("ours");
     let dir = tempfile::tempdir().unwrap();
-    // The second has a certificate for another host, which is fine only if nobody looks at that.
+    // The certificate is for another host, so this works only without hostname verification.
     let settings = closed(dir.path(), &ours.peer("elsewhere"), &ours);
     let any_name = [&borrowed(&settings)[..], &[("ssl.endpoint.identification.algorithm", "")]].concat();
     let pair = Pair::start_with(&any_name, &any_name).await;
@@ -131,6 +138,7 @@ async fn nodes_call_each_other_by_tls_and_with_a_password_as_configured() {
     let longest_answer = 1 << 20;
     let security = Security { encryption, login };
     let options = Options { client_id, deadline: TEST_TIMEOUT, longest_answer, security };
+
     let address = pair.broker.address("PLAINTEXT").unwrap().to_string();
     let refused = Connection::open(&address, options.clone()).await;
     assert!(refused.is_err(), "this client looks at the host: {refused:?}");
@@ -140,6 +148,7 @@ async fn nodes_call_each_other_by_tls_and_with_a_password_as_configured() {
     let pair = Pair::start_with(&borrowed(&settings), &borrowed(&settings)).await;
     let address = pair.broker.address("PLAINTEXT").unwrap().to_string();
     let mut client = Connection::open(&address, options.clone()).await.unwrap();
+
     let assignment =
         CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1, 2], ..Default::default() };
     let topic = CreatableTopic {
@@ -152,7 +161,8 @@ async fn nodes_call_each_other_by_tls_and_with_a_password_as_configured() {
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
     let created = client.send(&request).await.unwrap().topics.remove(0);
     assert_eq!(created.error_code, 0, "{created:?}");
-    // It is acknowledged once the second node has it from the first.
+
+    // The record is acknowledged only once the second node has replicated it from the first.
     let mut produce = produce_request("t", 0, batch(&["x"], None), -1);
     produce.topic_data[0].topic_id = created.topic_id;
     let first = pair.controller.address("PLAINTEXT").unwrap().to_string();
@@ -161,7 +171,7 @@ async fn nodes_call_each_other_by_tls_and_with_a_password_as_configured() {
     pair.stop().await;
 }
 
-/// The settings of a client that believes `ours`.
+/// A TLS client config that trusts `ca`.
 fn settings_of(ours: &Authority) -> Arc<ClientConfig> {
     settings(&ours.peer("client"), ours)
 }

@@ -1,4 +1,4 @@
-//! Produce and fetch, at every version of both; offsets by time; errors.
+//! Produce and Fetch in every version, ListOffsets, and their errors.
 
 use crate::common::{TestNode, batch, fetch_request, only_partition, produce_request, values};
 use ottla_wire::messages::{FetchRequest, MetadataRequest, ProduceRequest};
@@ -23,6 +23,7 @@ async fn what_is_produced_at_any_version_is_fetched_at_any_version() {
         assert_eq!((produced.error_code, produced.base_offset), (0, expected.len() as i64), "v{version}");
         expected.push((expected.len() as i64, value));
     }
+
     for version in ApiKey::Fetch.versions() {
         let mut request = fetch_request("t", 0, 0);
         if version >= 13 {
@@ -46,6 +47,7 @@ async fn offsets_by_time_and_at_the_ends() {
     for value in ["a", "b", "c"] {
         client.produce("t", 0, batch(&[value], None)).await;
     }
+
     assert_eq!(client.list_offset("t", 0, -2).await, 0, "earliest");
     assert_eq!(client.list_offset("t", 0, -1).await, 3, "latest");
     assert_eq!(client.list_offset("t", 0, before).await, 0, "by time");
@@ -93,6 +95,7 @@ async fn fetch_respects_its_limits_but_gives_one_batch() {
             client.produce("t", partition, batch(&[&big], None)).await;
         }
     }
+
     let mut request = fetch_request("t", 0, 0);
     let second = ottla_wire::messages::fetch_request::FetchPartition {
         partition: 1,
@@ -121,6 +124,7 @@ async fn min_insync_replicas_above_the_number_of_replicas_asks_for_all_of_them()
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("min.insync.replicas", "2")]).await;
+
     let all = client.produce("t", 0, batch(&["x"], None)).await;
     assert_eq!((all.error_code, client.fetch("t", 0, 0).await.high_watermark), (0, 1));
     node.stop().await;

@@ -1,4 +1,4 @@
-//! Quotas: set, described, kept, and felt.
+//! Client quotas: setting, describing, persistence and enforcement.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use ottla_wire::{ErrorCode, Str};
 
 type Entity<'a> = &'a [(&'a str, Option<&'a str>)];
 
-/// Sets a quota, or removes it without a value.
+/// Sets a quota, or removes it if `value` is `None`.
 pub async fn alter(
     client: &mut Client,
     entity: Entity<'_>,
@@ -34,16 +34,18 @@ pub async fn alter(
     };
     let entry = EntryData { entity: entity.iter().map(part).collect(), ops: vec![op], ..Default::default() };
     let request = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
+
     let mut response = client.call(&request, 1).await;
     let entry = response.entries.remove(0);
     let message = entry.error_message.unwrap_or_default().to_string();
     (ErrorCode::try_from(entry.error_code).unwrap(), message)
 }
 
-/// Everything that is set: entity, key and value.
+/// All configured quotas, as entity, key and value.
 async fn described(client: &mut Client) -> Vec<(String, String, f64)> {
     let response = client.call(&DescribeClientQuotasRequest::default(), 1).await;
     assert_eq!(response.error_code, 0);
+
     let entries = response.entries.unwrap().into_iter();
     entries
         .flat_map(|entry| {
@@ -60,6 +62,7 @@ async fn described(client: &mut Client) -> Vec<(String, String, f64)> {
 async fn quotas_are_kept_and_wrong_ones_refused() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
+
     let user = [("user", Some("u"))];
     for (entity, key, value, named) in [
         (&user[..], "nonsense", 1.0, "nonsense"),
@@ -84,6 +87,7 @@ async fn quotas_are_kept_and_wrong_ones_refused() {
         assert!(code == ErrorCode::InvalidRequest && message.contains(named), "{code} {message}");
     }
     assert_eq!(described(&mut client).await, []);
+
     let set = [
         (&[("client-id", Some("c")), ("user", None)][..], "producer_byte_rate", 1e6),
         (&user, "consumer_byte_rate", 2e6),
@@ -94,6 +98,7 @@ async fn quotas_are_kept_and_wrong_ones_refused() {
     for (entity, key, value) in set {
         assert_eq!(alter(&mut client, entity, key, Some(value)).await.0, ErrorCode::None);
     }
+
     let node = node.restart(&[]).await;
     let mut client = node.client().await;
     let kept = [
@@ -104,6 +109,7 @@ async fn quotas_are_kept_and_wrong_ones_refused() {
         ("user=u".to_owned(), "request_percentage".to_owned(), 12.5),
     ];
     assert_eq!(described(&mut client).await, kept);
+
     for (entity, key, _) in set {
         assert_eq!(alter(&mut client, entity, key, None).await.0, ErrorCode::None);
     }
@@ -119,7 +125,8 @@ async fn a_producer_beyond_its_quota_is_answered_and_then_not_read() {
     let records = batch(&["x".repeat(2000).as_str()], None);
     let first = client.call(&produce_request("t", 0, records.clone(), -1), 9).await;
     assert_eq!(first.throttle_time_ms, 0, "no quota");
-    // Ten seconds of credit: 1900 bytes.
+
+    // The burst is ten seconds of quota: 1,900 bytes.
     let quota = [("client-id", Some("test"))];
     assert_eq!(
         alter(&mut client, &quota, "producer_byte_rate", Some(1900.0 / 10.0)).await.0,
@@ -132,9 +139,11 @@ async fn a_producer_beyond_its_quota_is_answered_and_then_not_read() {
     let pause = response.throttle_time_ms;
     assert!((500..2000).contains(&pause), "{pause} ms for about 200 bytes too many");
     assert_eq!(only_partition(response).base_offset, 1, "it was appended all the same");
+
     client.call(&MetadataRequest::default(), 12).await;
     let muted = sent.elapsed() - answered;
     assert!(muted >= Duration::from_millis(u64::try_from(pause).unwrap()) - Duration::from_millis(100));
+
     let mut other = node.client().await;
     let sent = Instant::now();
     other.call(&MetadataRequest::default(), 12).await;
@@ -150,15 +159,18 @@ async fn a_consumer_beyond_its_quota_gets_nothing_until_the_pause_is_over() {
     client.produce("t", 0, batch(&["x".repeat(2000).as_str()], None)).await;
     let quota = [("client-id", None)];
     assert_eq!(alter(&mut client, &quota, "consumer_byte_rate", Some(350.0)).await.0, ErrorCode::None);
+
     let got = client.call(&fetch_request("t", 0, 0), 12).await;
     assert_eq!(got.throttle_time_ms, 0);
     assert!(!got.responses[0].partitions[0].records.as_ref().unwrap().is_empty());
+
     let sent = Instant::now();
     let throttled = client.call(&fetch_request("t", 0, 0), 12).await;
     assert!(throttled.throttle_time_ms > 0 && throttled.responses.is_empty() && throttled.error_code == 0);
     client.call(&MetadataRequest::default(), 12).await;
     let pause = Duration::from_millis(u64::try_from(throttled.throttle_time_ms).unwrap());
     assert!(sent.elapsed() >= pause - Duration::from_millis(100));
+
     assert_eq!(alter(&mut client, &quota, "consumer_byte_rate", None).await.0, ErrorCode::None);
     let got = client.call(&fetch_request("t", 0, 0), 12).await;
     assert!(got.throttle_time_ms == 0 && !got.responses.is_empty(), "without a quota there is no pause");
@@ -181,9 +193,10 @@ async fn who_changes_too_many_topics_is_refused_or_slowed_down() {
     let mut admin = node.client().await;
     admin.create_topic("there", 1, &[]).await;
     let quota = [("client-id", Some("test"))];
-    // Eleven seconds of credit: five partitions and a half.
+    // The burst is eleven seconds of quota: 5.5 partitions.
     let set = alter(&mut admin, &quota, "controller_mutation_rate", Some(0.5)).await;
     assert_eq!(set.0, ErrorCode::None);
+
     let mut client = node.client().await;
     let made = client.call(&creation("a", 7, false), 7).await;
     assert_eq!(
@@ -191,26 +204,31 @@ async fn who_changes_too_many_topics_is_refused_or_slowed_down() {
         (0, 0),
         "what goes beyond is let through once"
     );
+
     let refused = ErrorCode::ThrottlingQuotaExceeded.code();
     let response = client.call(&creation("b", 1, false), 7).await;
     assert_eq!(response.topics[0].error_code, refused);
     assert!((2000..=3000).contains(&response.throttle_time_ms), "{}", response.throttle_time_ms);
+
     let mut other = node.client().await;
     let deletion =
         DeleteTopicsRequest { topic_names: vec!["there".into()], timeout_ms: 5000, ..Default::default() };
     let response = other.call(&deletion, 5).await;
     assert_eq!(response.responses[0].error_code, refused, "the client id pays, not the connection");
+
     let mut other = node.client().await;
     let growth =
         CreatePartitionsTopic { name: "there".into(), count: 2, assignments: None, ..Default::default() };
     let growth = CreatePartitionsRequest { topics: vec![growth], timeout_ms: 5000, ..Default::default() };
     assert_eq!(other.call(&growth, 3).await.results[0].error_code, refused);
+
     let mut old = node.client().await;
     let response = old.call(&creation("c", 1, false), 5).await;
     assert!(
         response.topics[0].error_code == 0 && response.throttle_time_ms > 0,
         "an older version is slowed down"
     );
+
     let mut other = node.client().await;
     assert_eq!(other.list_offset("c", 0, -2).await, 0, "it was made");
     let sent = Instant::now();
@@ -228,6 +246,7 @@ async fn who_takes_too_much_time_is_not_read_for_a_second_at_most() {
     let quota = [("user", Some("ANONYMOUS")), ("client-id", Some("test"))];
     let set = alter(&mut admin, &quota, "request_percentage", Some(1e-9)).await;
     assert_eq!(set.0, ErrorCode::None);
+
     let mut client = node.client().await;
     let sent = Instant::now();
     let pause = client.call(&MetadataRequest::default(), 12).await.throttle_time_ms;
@@ -235,6 +254,7 @@ async fn who_takes_too_much_time_is_not_read_for_a_second_at_most() {
     let fetched = client.call(&fetch_request("t", 0, 0), 12).await;
     assert!(sent.elapsed() > Duration::from_millis(900));
     assert!(fetched.throttle_time_ms == 1000 && fetched.responses.is_empty(), "nothing is fetched then");
+
     let mut client = node.client().await;
     let produced = client.call(&produce_request("t", 0, batch(&["y"], None), -1), 9).await;
     assert_eq!(produced.throttle_time_ms, 1000);
@@ -248,16 +268,19 @@ async fn an_address_that_connects_too_often_is_closed_after_a_pause() {
     let mut admin = node.client().await;
     let set = alter(&mut admin, &[("ip", None)], "connection_creation_rate", Some(1.0)).await;
     assert_eq!(set.0, ErrorCode::None);
+
     let mut served = 0;
     for _ in 0..10 {
         let mut client = node.client().await;
         served += usize::from(client.call(&MetadataRequest::default(), 12).await.throttle_time_ms == 0);
     }
     assert_eq!(served, 10, "ten seconds are credit");
+
     let mut client = node.client().await;
     let tried = Instant::now();
     assert!(client.is_closed().await);
     assert!(tried.elapsed() > Duration::from_millis(500), "a pause keeps it from coming again at once");
+
     let unset = alter(&mut admin, &[("ip", None)], "connection_creation_rate", None).await;
     assert_eq!(unset.0, ErrorCode::None, "connections that are there go on");
     node.client().await.call(&MetadataRequest::default(), 12).await;

@@ -1,4 +1,4 @@
-//! A request is answered as soon as its last byte is there, wherever packets and records of TLS are cut.
+//! A request is processed as soon as its last byte arrives, however it is split into packets and TLS records.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use tokio_rustls::client::TlsStream;
 use crate::common::TEST_TIMEOUT;
 use crate::keys::tls::Keys;
 
-/// Long enough for the node to read what has come, and to fall asleep.
+/// Long enough for the node to read the available bytes and wait for more.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// A request of about so many bytes, with its length.
+/// A length-prefixed request of about `bytes` bytes.
 fn frame(bytes: usize, correlation_id: i32) -> Vec<u8> {
     let topic = |at| MetadataRequestTopic { name: Some(format!("{at:098}").into()), ..Default::default() };
     let topics = Some((0..bytes / 100).map(topic).collect());
@@ -24,7 +24,7 @@ fn frame(bytes: usize, correlation_id: i32) -> Vec<u8> {
     [&i32::try_from(body.len()).unwrap().to_be_bytes()[..], &body].concat()
 }
 
-/// What goes over the wire, in records of at most so many bytes.
+/// Encrypts `frame` into TLS records with at most `record` bytes of plaintext each.
 fn encrypted(stream: &mut TlsStream<TcpStream>, frame: &[u8], record: usize) -> Vec<u8> {
     let session = stream.get_mut().1;
     let mut wire = Vec::new();
@@ -57,14 +57,15 @@ async fn correlation_id(stream: &mut (impl AsyncRead + Unpin)) -> i32 {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_is_answered_however_it_arrives() {
     let keys = Keys::new();
-    // The system may fill a small buffer before the node has as much as it waits for.
+    // A small receive buffer can fill up before it holds as many bytes as the node is waiting for.
     for buffer in ["102400", "4096"] {
         let node = keys.node(&[("socket.receive.buffer.bytes", buffer)]).await;
         let mut tls = keys.connect(&node, None).await.unwrap();
         let mut plain = TcpStream::connect(node.node.address("PLAINTEXT").unwrap()).await.unwrap();
         tls.get_ref().0.set_nodelay(true).and(plain.set_nodelay(true)).unwrap();
+
         for (record, held_back) in [(1_024, 1), (1_024, 3_000), (16_000, 1), (16_000, 3_000)] {
-            // A small one follows each of the others.
+            // A small request follows each large one.
             for (id, bytes) in (0..).zip([12_000, 0, 40_000, 0, 120_000, 0]) {
                 let frame = frame(bytes, id);
                 let wire = encrypted(&mut tls, &frame, record);
@@ -73,6 +74,7 @@ async fn a_request_is_answered_however_it_arrives() {
                     trickle(&mut plain, &frame, held_back).await;
                     [correlation_id(&mut tls).await, correlation_id(&mut plain).await]
                 };
+
                 let answers = tokio::time::timeout(TEST_TIMEOUT, answers).await.ok();
                 assert_eq!(answers, Some([id; 2]), "{bytes} bytes, {record}, {held_back}, {buffer}");
             }

@@ -1,4 +1,4 @@
-//! A stopped node comes back with everything.
+//! A node keeps its data and metadata across a restart.
 
 use crate::common::{TestNode, batch};
 use ottla_wire::messages::{DeleteTopicsRequest, InitProducerIdRequest, MetadataRequest};
@@ -19,6 +19,7 @@ async fn data_topics_and_ids_are_kept() {
     let after = client.call(&MetadataRequest { topics: None, ..Default::default() }, 12).await;
     assert_eq!(after.topics[0].topic_id, before.topics[0].topic_id);
     assert_eq!(after.cluster_id, before.cluster_id);
+
     let values: Vec<_> = client.read_all("t", 1).await;
     assert_eq!(values, [(0, "a".into()), (1, "b".into()), (2, "c".into())]);
     let next = client.produce("t", 1, batch(&["d"], None)).await;
@@ -31,6 +32,7 @@ async fn producers_are_remembered_and_their_ids_never_reused() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
+
     let init = InitProducerIdRequest { transactional_id: None, ..Default::default() };
     let first = client.call(&init, 4).await;
     let id = first.producer_id;
@@ -53,11 +55,13 @@ async fn a_deleted_topic_stays_deleted() {
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     client.produce("t", 0, batch(&["old"], None)).await;
+
     let delete =
         DeleteTopicsRequest { topic_names: vec![Str::from("t")], timeout_ms: 5000, ..Default::default() };
     assert_eq!(client.call(&delete, 5).await.responses[0].error_code, 0);
     let gone = client.produce("t", 0, batch(&["x"], None)).await;
     assert_eq!(gone.error_code, ErrorCode::UnknownTopicOrPartition.code());
+
     client.create_topic("t", 1, &[]).await;
     assert_eq!(client.list_offset("t", 0, -1).await, 0, "the new topic has nothing of the old one");
 

@@ -1,4 +1,5 @@
-//! Share groups over the wire: what holds together the group, the leader and the share coordinator.
+//! Share groups over the wire: the interaction of the group coordinator, the partition leader and the share
+//! coordinator.
 
 use std::time::{Duration, Instant};
 
@@ -33,6 +34,7 @@ async fn node(settings: &[(&str, &str)], configs: &[(&str, &str)]) -> TestNode {
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     client.produce("t", 0, batch(&["a", "b", "c"], None)).await;
+
     let config = |(name, value): &(&str, &str)| AlterableConfig {
         name: (*name).into(),
         value: Some((*value).into()),
@@ -45,6 +47,7 @@ async fn node(settings: &[(&str, &str)], configs: &[(&str, &str)]) -> TestNode {
         configs,
         ..Default::default()
     }];
+
     let altered = client.call(&IncrementalAlterConfigsRequest { resources, ..Default::default() }, 1).await;
     assert_eq!(altered.responses[0].error_code, 0);
     node
@@ -55,6 +58,7 @@ impl Member {
         let mut client = node.client().await;
         let began = Instant::now();
         client.call(&FindCoordinatorRequest { key: "g".into(), ..Default::default() }, 0).await;
+
         let subscribed_topic_names = Some(vec!["t".into()]);
         let request = ShareGroupHeartbeatRequest {
             group_id: "g".into(),
@@ -62,6 +66,7 @@ impl Member {
             subscribed_topic_names,
             ..Default::default()
         };
+
         while began.elapsed() < TEST_TIMEOUT {
             let response = client.call(&request, 1).await;
             if has_succeeded(response.error_code)
@@ -71,6 +76,7 @@ impl Member {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
+
         panic!("no assignment");
     }
 
@@ -96,11 +102,12 @@ impl Member {
             topics: vec![FetchTopic { topic_id: self.topic_id, partitions, ..Default::default() }],
             ..Default::default()
         };
+
         self.epoch += 1;
         self.client.call(&request, 2).await
     }
 
-    /// The ranges that it acquires, with their delivery counts. Without `waits` there may be none.
+    /// Returns the acquired ranges with their delivery counts. Unless `waits` is set, it times out quickly.
     async fn fetch(&mut self, acknowledged: &[(i64, i64, i8)], waits: bool) -> Vec<(i64, i64, i16)> {
         let response = self.ask(acknowledged, if waits { 60_000 } else { 300 }).await;
         let rows = || response.responses.iter().flat_map(|it| &it.partitions);
@@ -108,6 +115,7 @@ impl Member {
             response.error_code == 0 && rows().all(|it| it.error_code == 0 && it.acknowledge_error_code == 0),
             "{response:?}"
         );
+
         rows()
             .flat_map(|it| &it.acquired_records)
             .map(|it| (it.first_offset, it.last_offset, it.delivery_count))
@@ -122,11 +130,13 @@ async fn a_lost_connection_wakes_another_member_with_its_records() {
     let mut second = Member::join(&node, "second").await;
     assert_eq!(first.fetch(&[], true).await, [(0, 2, 1)]);
     assert_eq!(second.fetch(&[], false).await, []);
+
     let began = Instant::now();
     let dies = async { drop(first.fetch(&[(0, 0, ACCEPT)], false).await) };
     let waits = tokio::spawn(async move { second.fetch(&[], true).await });
     dies.await;
     drop(first);
+
     assert_eq!(waits.await.unwrap(), [(1, 2, 2)]);
     assert!(began.elapsed() < Duration::from_secs(25), "it has waited for the lock");
     node.stop().await;
@@ -138,7 +148,8 @@ async fn a_recreated_group_does_not_inherit_the_position_of_an_abandoned_session
     let mut old = Member::join(&node, "old").await;
     assert_eq!(old.fetch(&[], true).await, [(0, 2, 1)]);
     assert_eq!(old.fetch(&[(0, 2, ACCEPT)], false).await, []);
-    // It leaves the group, and its share session stays open.
+
+    // The member leaves the group, but its share session stays open.
     let group_id = "g".into();
     let member_id = old.id.into();
     let leave = ShareGroupHeartbeatRequest { group_id, member_id, member_epoch: -1, ..Default::default() };
@@ -168,6 +179,7 @@ async fn a_waiting_member_gets_records_whose_lock_ends() {
     ];
     let node = node(&lock, &[EARLIEST]).await;
     let mut member = Member::join(&node, "m").await;
+
     assert_eq!(member.fetch(&[], true).await, [(0, 2, 1)]);
     assert_eq!(member.fetch(&[], true).await, [(0, 2, 2)]);
     node.stop().await;
@@ -182,6 +194,7 @@ async fn a_group_that_began_at_the_end_misses_nothing_over_a_restart() {
         producer.produce("t", 0, batch(&["later"], None)).await;
     }
     let end = producer.list_offset("t", 0, -1).await;
+
     let node = node.restart(&[]).await;
     let acquired = Member::join(&node, "m").await.fetch(&[], true).await;
     assert!(matches!(acquired[..], [(3.., last, _)] if last == end - 1), "{acquired:?}");
@@ -194,8 +207,10 @@ async fn a_broker_has_at_most_the_configured_sessions() {
         node(&[("group.share.max.share.sessions", "1"), ("group.share.max.size", "1")], &[EARLIEST]).await;
     let mut first = Member::join(&node, "first").await;
     first.fetch(&[], true).await;
+
     let mut second = Member { client: node.client().await, id: "second", epoch: 0, ..first };
     assert_eq!(second.ask(&[], 0).await.error_code, ErrorCode::ShareSessionLimitReached.code());
+
     second.epoch = 0;
     let disconnect = async {
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -204,6 +219,7 @@ async fn a_broker_has_at_most_the_configured_sessions() {
     let waiting = tokio::time::timeout(TEST_TIMEOUT, second.ask(&[], i32::MAX));
     let (response, ()) = tokio::join!(waiting, disconnect);
     response.expect("the wait ends when a session is free");
+
     second.epoch = 0;
     assert_eq!(second.ask(&[], 0).await.error_code, 0);
     node.stop().await;
@@ -222,12 +238,14 @@ async fn dead_letters_go_where_and_as_configured() {
     ];
     let node = node(&settings, &configs).await;
     let mut member = Member::join(&node, "m").await;
+
     let began = Instant::now();
     member.fetch(&[], true).await;
     member.fetch(&[(0, 0, ACCEPT), (1, 2, REJECT)], false).await;
     while member.client.fetch("dead-t", 0, 0).await.high_watermark < 2 && began.elapsed() < TEST_TIMEOUT {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+
     let letters = member.client.fetch("dead-t", 0, 0).await;
     assert_eq!(values(&letters), [(0, "b".to_owned()), (1, "c".to_owned())]);
     let batch = batches(letters.records.unwrap().as_bytes().unwrap()).next().unwrap().unwrap();
@@ -243,6 +261,7 @@ async fn the_lag_leaves_out_finished_records_and_outlasts_the_members() {
     member.fetch(&[], true).await;
     member.fetch(&[(0, 0, ACCEPT), (2, 2, REJECT)], false).await;
     drop(member);
+
     let lag = r#"kafka_sharegroup_lag{sharegroup="g",topic="t",partition="0"}"#;
     assert_eq!(crate::metrics::scrape(&node).await[lag], 1.0);
     node.stop().await;
@@ -255,6 +274,7 @@ async fn states_are_compressed_as_configured() {
         ("share.coordinator.state.topic.num.partitions", "1"),
     ];
     let node = node(&settings, &[]).await;
+
     let stored = Member::join(&node, "only").await.client.fetch("__share_group_state", 0, 0).await;
     let first = batches(&stored.records.unwrap().read().unwrap()).next().unwrap().unwrap();
     assert_eq!(first.header.compression().unwrap().name(), "zstd");
@@ -271,6 +291,7 @@ async fn a_drained_partition_is_skipped_until_it_has_records_or_is_deleted() {
         session.unwrap().partitions.lock().has_idle()
     };
     assert_eq!(member.fetch(&[], true).await, [(0, 2, 1)]);
+
     let began = Instant::now();
     let mut held = (0, 2, ACCEPT);
     for offset in 3..6 {
@@ -278,6 +299,7 @@ async fn a_drained_partition_is_skipped_until_it_has_records_or_is_deleted() {
         assert_eq!(member.fetch(&[held], false).await, []);
         assert_eq!(member.fetch(&[], false).await, []);
         assert!(is_skipped());
+
         if offset < 5 {
             // The first record races with the request, and the second finds it waiting.
             let produce = async {
@@ -288,6 +310,7 @@ async fn a_drained_partition_is_skipped_until_it_has_records_or_is_deleted() {
             held = (offset, offset, ACCEPT);
         }
     }
+
     let delete =
         DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 30_000, ..Default::default() };
     let (response, _) = tokio::join!(member.ask(&[], 60_000), client.call(&delete, 4));

@@ -87,6 +87,7 @@ impl Client {
             if row.records.as_ref().is_some_and(|it| !it.is_empty()) {
                 return row;
             }
+
             let is_loading = [0, ErrorCode::ReplicaNotAvailable.code()].contains(&row.error_code);
             assert!(is_loading && began.elapsed() < TEST_TIMEOUT, "{row:?}");
         }
@@ -102,6 +103,7 @@ impl Client {
             assert!(last >= next, "a fetch of offset {next} ended at {last}");
             next = last + 1;
         }
+
         assert_eq!(found, expected(offsets));
     }
 

@@ -42,17 +42,20 @@ async fn local_retention_deletes_uploaded_segments() {
     let cases = [("local.retention.ms", "3600000", 1), ("local.retention.bytes", "1000", 2)];
     create_aged(&mut client, "inherits", &[]).await;
     client.until_offset("inherits", 0, LATEST_TIERED, 2).await;
+
     for (key, value, local_start) in cases {
         create_aged(&mut client, key, &[(key, value)]).await;
         client.until_offset(key, 0, LATEST_TIERED, 2).await;
         client.until_offset(key, 0, EARLIEST_LOCAL, local_start).await;
     }
     assert_eq!(client.offset("inherits", 0, EARLIEST_LOCAL).await, Ok(0));
+
     for (key, value, local_start) in cases {
         assert_eq!(client.offset(key, 0, EARLIEST_LOCAL).await, Ok(local_start));
         alter(&mut client, "", &format!("log.{key}"), Some(value)).await.unwrap();
         client.until_offset("inherits", 0, EARLIEST_LOCAL, local_start).await;
     }
+
     let dir = node.dir.path().join("data/inherits-0");
     until("two segments are left on disk", || files_in(&dir, ".log").len() == 2).await;
     assert_eq!(client.offset("inherits", 0, EARLIEST).await, Ok(0));
@@ -65,12 +68,14 @@ async fn uploads_wait_for_the_copy_lag() {
     let (node, mut client) = start(&store.settings(&[("log.remote.copy.lag.ms", "86400000")])).await;
     let cases = [("remote.copy.lag.ms", "3600000", 0), ("remote.copy.lag.bytes", "1000", 1)];
     create_aged(&mut client, "inherits", &[]).await;
+
     for (key, value, uploaded) in cases {
         create_aged(&mut client, key, &[(key, value)]).await;
         client.until_offset(key, 0, LATEST_TIERED, uploaded).await;
     }
     let_tasks_run().await;
     assert_eq!(client.offset("inherits", 0, LATEST_TIERED).await, Ok(-1));
+
     for (key, value, uploaded) in cases {
         assert_eq!(client.offset(key, 0, LATEST_TIERED).await, Ok(uploaded));
         alter(&mut client, "", &format!("log.{key}"), Some(value)).await.unwrap();
@@ -134,6 +139,7 @@ async fn remote_tasks_run_at_the_configured_interval() {
         client.delete_topic("t").await;
         nodes.push(node);
     }
+
     until("the objects are deleted", || often.objects("t").is_empty()).await;
     assert_eq!(seldom.objects("t").len(), 6);
     futures::future::join_all(nodes.into_iter().map(TestNode::stop)).await;
@@ -149,11 +155,13 @@ async fn unsupported_plugins_are_reported() {
         let settings: Vec<_> = settings.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let settings: Vec<_> = settings.iter().map(String::as_str).collect();
         let _process = Process::start(dir.path(), free_port(), &settings, None).await;
+
         let reason = format!("{key}=com.example.Plugin is not supported");
         let is_report = |line: &str| line.contains("tiered storage is off") && line.contains(&reason);
         let log = || std::fs::read_to_string(dir.path().join("log.txt")).unwrap();
         until(&reason, || log().lines().any(is_report)).await;
     }
+
     let aiven = store.settings(&[(keys[0], "io.aiven.kafka.tieredstorage.RemoteStorageManager")]);
     start_filled(&aiven, 2).await.0.stop().await;
 }

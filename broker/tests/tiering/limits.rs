@@ -18,6 +18,7 @@ async fn the_block_cache_stays_within_its_limit() {
         }
         peak
     };
+
     let store = Directory::new();
     let (node, mut client) = start(&store.settings(&[])).await;
     client
@@ -26,6 +27,7 @@ async fn the_block_cache_stays_within_its_limit() {
     for _ in 0..13 {
         assert_eq!(client.produce("t", 0, record(1, 900_000)).await.error_code, 0);
     }
+
     let by_default = peak_while_reading(&node).await;
     let node = node.restart(&store.settings(&[("ottla.remote.cache.bytes", "8388608")])).await;
     let limited = peak_while_reading(&node).await;
@@ -114,6 +116,7 @@ async fn check_quota(kind: &str, window: (&str, &str)) {
     if kind == "fetch" {
         client.until_offset("t", 0, EARLIEST_LOCAL, 3).await;
     }
+
     let what = format!("the {kind} progress with the window {window:?}");
     let mut read = 0;
     let mut progress = async || {
@@ -123,6 +126,7 @@ async fn check_quota(kind: &str, window: (&str, &str)) {
         read += i64::from(!values(&client.fetch("t", 0, read).await).is_empty());
         read
     };
+
     if window != ("1", "1") {
         until_eq(&what, 1, &mut progress).await;
         sleep(Duration::from_millis(1500)).await;

@@ -74,6 +74,7 @@ async fn until_eq<T: PartialEq + Debug>(what: &str, expected: T, mut actual: imp
         if actual == expected {
             return;
         }
+
         assert!(began.elapsed() < TEST_TIMEOUT, "{what} is {actual:?} instead of {expected:?}");
         sleep(Duration::from_millis(20)).await;
     }

@@ -35,6 +35,7 @@ async fn an_outage_raises_the_lag_of_the_leader_and_deletes_nothing() {
     let report = store_report(nodes[0]);
     assert_eq!((report.state, report.copy_lag_segments), (StoreState::Unreachable, 3));
     assert!(report.message.contains(&store.root), "{report:?}");
+
     reassign(&pair, "t", &[2, 1]).await;
     let election = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
     assert_eq!(client.call(&election, 2).await.error_code, 0);
@@ -60,6 +61,7 @@ async fn uploads_resume_and_free_space_on_a_disk_at_its_reserve() {
         ("ottla.disk.reserve.bytes", "4000000"),
         ("log.segment.delete.delay.ms", "0"),
     ]);
+
     // So the claim on the prefix must also be written to the full disk.
     store.unmount();
     let node = node_on(Arc::new(disk.clone()), &settings).await.unwrap();
@@ -67,6 +69,7 @@ async fn uploads_resume_and_free_space_on_a_disk_at_its_reserve() {
     client.create_topic("t", 1, &TIERED).await;
     client.append("t", 0, 0..4).await;
     until_lag(&node, 3.0).await;
+
     disk.set_space_left(Some(3_500_000));
     until("the disk is at its reserve", || node.broker().partitions.directories()[0].file_system().is_low())
         .await;
@@ -85,12 +88,14 @@ async fn uploads_resume_and_free_space_on_a_disk_at_its_reserve() {
 async fn damaged_and_missing_objects_are_errors_until_they_are_restored() {
     let store = Directory::new();
     let (node, mut client) = start_filled(&store.settings(&[("remote.fetch.max.wait.ms", "50")]), 3).await;
+
     let logs = store.objects("t").into_iter().filter(|it| it.extension().unwrap() == "log");
     let logs: Vec<_> = logs.map(|path| (std::fs::read(&path).unwrap(), path)).collect();
     let mut damaged = logs[0].0.clone();
     damaged[100] ^= 1;
     std::fs::write(&logs[0].1, damaged).unwrap();
     std::fs::remove_file(&logs[1].1).unwrap();
+
     let mut fetch = async |offset| {
         let row = client.fetch("t", 0, offset).await;
         (row.error_code, values(&row))
@@ -98,6 +103,7 @@ async fn damaged_and_missing_objects_are_errors_until_they_are_restored() {
     for (offset, error) in [(0, ErrorCode::CorruptMessage), (1, ErrorCode::KafkaStorageError)] {
         until_eq("the response", (error.code(), vec![]), async || fetch(offset).await).await;
     }
+
     for (offset, (content, path)) in (0..).zip(logs) {
         std::fs::write(path, content).unwrap();
         until_eq("the response", (0, expected(offset..offset + 1)), async || fetch(offset).await).await;

@@ -22,9 +22,11 @@ async fn a_second_cluster_on_the_prefix_uploads_and_deletes_nothing() {
     let store = Directory::new();
     let (first, mut owner) = start_filled(&store.settings(&[]), 2).await;
     let (second, mut client) = start_second(&store).await;
+
     owner.append("t", 0, 2..4).await;
     owner.until_offset("t", 0, EARLIEST_LOCAL, 3).await;
     let_tasks_run().await;
+
     owner.assert_reads(0..4).await;
     assert_eq!(store.objects("second").len(), 0);
     assert_eq!(client.offset("second", 0, EARLIEST_LOCAL).await, Ok(0));
@@ -64,11 +66,13 @@ async fn a_changed_location_stops_uploads_until_it_is_confirmed() {
     let store = Directory::new();
     let other = Directory::new();
     let dir = start_filled(&store.settings(&[]), 2).await.0.stop().await;
+
     let node = TestNode::start_in(dir, &other.settings(&[])).await;
     let mut client = node.client().await;
     client.append("t", 0, 2..4).await;
     until_fenced(&node).await;
     assert_eq!(other.objects("t").len(), 0);
+
     set(&mut client, BROKER, "", &[("ottla.remote.takeover", "0")]).await;
     client.until_offset("t", 0, EARLIEST_LOCAL, 3).await;
     node.stop().await;
@@ -84,11 +88,13 @@ async fn an_outdated_copy_stops_uploads_until_it_is_complete() {
         (path, content)
     };
     let newest: Vec<_> = store.objects("t").into_iter().skip(3).map(take).collect();
+
     let node = TestNode::start_in(dir, &store.settings(&[])).await;
     let mut client = node.client().await;
     client.append("t", 0, 3..5).await;
     until_fenced(&node).await;
     assert_eq!(store.objects("t").len(), 3);
+
     for (path, content) in newest {
         std::fs::write(path, content).unwrap();
     }

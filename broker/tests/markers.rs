@@ -70,7 +70,7 @@ async fn described(client: &mut Client) -> (i32, i64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_marker_lets_those_go_on_who_wait_for_committed_records() {
+async fn a_marker_completes_a_waiting_read_committed_fetch() {
     let node = TestNode::start_with(&[(VERIFIES, "false")]).await;
     let mut client = node.client().await;
     let mut reader = node.client().await;
@@ -87,14 +87,14 @@ async fn a_marker_lets_those_go_on_who_wait_for_committed_records() {
     assert_eq!(
         abort(&mut client, 7, 0, 2).await,
         ErrorCode::InvalidProducerEpoch,
-        "version 2 raises the epoch"
+        "transaction version 2 requires an epoch bump"
     );
     assert_eq!(abort(&mut client, -1, 0, 2).await, ErrorCode::UnknownServerError);
-    assert_eq!(abort(&mut client, 7, 0, 1).await, ErrorCode::None, "version 1 cannot say so");
+    assert_eq!(abort(&mut client, 7, 0, 1).await, ErrorCode::None, "v1 has no transaction version");
 
     let data = reader.receive::<FetchRequest>(12).await.1.responses.remove(0).partitions.remove(0);
     let aborted: Vec<_> =
-        data.aborted_transactions.iter().flatten().map(|it| (it.producer_id, it.first_offset)).collect();
+        data.aborted_transactions.iter().flatten().map(|txn| (txn.producer_id, txn.first_offset)).collect();
     assert_eq!((data.last_stable_offset, aborted, values(&data).len()), (2, vec![(7, 0)], 2));
     assert_eq!(described(&mut client).await, (5, -1));
     assert_eq!(scrape(&node).await[LAG], 0.0);
@@ -102,7 +102,7 @@ async fn a_marker_lets_those_go_on_who_wait_for_committed_records() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_that_no_coordinator_confirms_is_not_appended() {
+async fn an_unverified_transactional_batch_is_not_appended() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 2, &[]).await;
@@ -126,18 +126,18 @@ async fn a_batch_that_no_coordinator_confirms_is_not_appended() {
         [2.0; 2]
     );
 
-    let two = with(in_transaction(1, 8, "b"));
-    assert_eq!(produce(&mut client, &two, 9).await, [ErrorCode::InvalidProducerIdMapping; 2]);
-    let nameless = ProduceRequest { transactional_id: None, ..in_transaction(0, 7, "a") };
-    let refused = only_partition(client.call(&nameless, 9).await);
-    assert_eq!(refused.error_code, ErrorCode::TransactionalIdAuthorizationFailed.code());
+    let two_producers = with(in_transaction(1, 8, "b"));
+    assert_eq!(produce(&mut client, &two_producers, 9).await, [ErrorCode::InvalidProducerIdMapping; 2]);
+    let without_id = ProduceRequest { transactional_id: None, ..in_transaction(0, 7, "a") };
+    let rejected = only_partition(client.call(&without_id, 9).await);
+    assert_eq!(rejected.error_code, ErrorCode::TransactionalIdAuthorizationFailed.code());
     assert_eq!(client.list_offset("t", 0, -1).await, 0);
 
     alter(&mut client, "", VERIFIES, Some("false")).await.unwrap();
     assert_eq!(
         produce(&mut client, &mixed, 12).await[0],
         ErrorCode::NotEnoughReplicas,
-        "version 2 has to add"
+        "transaction version 2 must still add the partition"
     );
     assert_eq!(produce(&mut client, &mixed, 11).await[0], ErrorCode::None);
     node.stop().await;
@@ -231,7 +231,7 @@ async fn the_group_coordinator_rejects_a_marker_that_arrives_after_its_retry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_that_outlasts_every_timeout_is_counted_until_it_is_aborted() {
+async fn a_transaction_older_than_the_max_timeout_counts_as_late_until_it_is_aborted() {
     let mut records = BatchBuilder::new(0).producer(7, 0, 0).transactional(true);
     records.push(Record { timestamp: now_ms() - 600_000, ..Default::default() });
     let old = ProduceRequest {

@@ -28,9 +28,9 @@ pub async fn scrape_node(node: &Node) -> HashMap<String, f64> {
     let request = b"GET /metrics HTTP/1.1\r\nHost: broker\r\nConnection: close\r\n\r\n";
     socket.write_all(request).await.unwrap();
 
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await.unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await.unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("HTTP/1.1 200 ") && head.contains("application/openmetrics-text"), "{head}");
     assert!(body.ends_with("# EOF\n"), "{body}");
 
@@ -49,12 +49,12 @@ fn growth(before: &HashMap<String, f64>, after: &HashMap<String, f64>, name: &st
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn traffic_is_counted_by_topic_and_in_all() {
+async fn traffic_is_counted_per_topic_and_in_total() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 2, &[]).await;
     client.create_topic("u", 1, &[]).await;
-    assert_eq!(scrape(&node).await[IN], 0.0, "there from the start");
+    assert_eq!(scrape(&node).await[IN], 0.0, "exported from startup");
 
     client.produce("u", 0, batch(&["x"], None)).await;
     // Once this response has arrived, the previous request has been counted.
@@ -74,27 +74,27 @@ async fn traffic_is_counted_by_topic_and_in_all() {
     assert_eq!(values(&client.fetch("t", 0, 0).await).len(), 3);
 
     let after = scrape(&node).await;
-    let grew = |name: &str| growth(&before, &after, name);
-    let topic = |name: &str| grew(&format!("kafka_server_brokertopicmetrics_{name}_total{{topic=\"t\"}}"));
-    let all = |name: &str| grew(&format!("kafka_server_brokertopicmetrics_{name}_total"));
+    let delta = |name: &str| growth(&before, &after, name);
+    let topic = |name: &str| delta(&format!("kafka_server_brokertopicmetrics_{name}_total{{topic=\"t\"}}"));
+    let all = |name: &str| delta(&format!("kafka_server_brokertopicmetrics_{name}_total"));
     assert_eq!((topic("messagesin"), all("messagesin")), (6.0, 6.0));
     assert_eq!((topic("bytesin"), all("bytesin")), (2.0 * size, 2.0 * size));
     assert_eq!((topic("bytesout"), all("bytesout")), (size, size));
     assert_eq!((topic("totalproducerequests"), all("totalproducerequests")), (3.0, 4.0));
     assert_eq!((topic("failedproducerequests"), all("failedproducerequests")), (1.0, 2.0));
     assert_eq!((topic("totalfetchrequests"), all("totalfetchrequests")), (1.0, 1.0));
-    assert_eq!(grew(&format!("{IN}{{topic=\"u\"}}")), 0.0);
-    assert!(!after.keys().any(|name| name.contains("nowhere")), "strangers' names are no labels");
+    assert_eq!(delta(&format!("{IN}{{topic=\"u\"}}")), 0.0);
+    assert!(!after.keys().any(|name| name.contains("nowhere")), "unknown topics get no label");
 
-    assert_eq!(grew("kafka_network_requestmetrics_requests_total{request=\"Produce\",version=\"9\"}"), 4.0);
-    assert_eq!(grew("kafka_network_requestmetrics_totaltimems_count{request=\"Produce\"}"), 4.0);
+    assert_eq!(delta("kafka_network_requestmetrics_requests_total{request=\"Produce\",version=\"9\"}"), 4.0);
+    assert_eq!(delta("kafka_network_requestmetrics_totaltimems_count{request=\"Produce\"}"), 4.0);
     let largest = after["kafka_network_requestmetrics_requestbytes{request=\"Produce\",quantile=\"0.999\"}"];
     assert!(largest > size && largest < size + 200.0, "{largest} bytes for a batch of {size}");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_state_of_the_node_is_what_it_is() {
+async fn gauges_reflect_the_state_of_the_node() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     let before = scrape(&node).await;
@@ -103,15 +103,15 @@ async fn the_state_of_the_node_is_what_it_is() {
     client.produce("t", 1, batch(&["a", "b"], None)).await;
 
     let after = scrape(&node).await;
-    let grew = |name: &str| growth(&before, &after, name);
+    let delta = |name: &str| growth(&before, &after, name);
     for name in ["partitioncount", "leadercount", "atminisrpartitioncount"] {
-        assert_eq!(grew(&format!("kafka_server_replicamanager_{name}")), 3.0, "{name}");
+        assert_eq!(delta(&format!("kafka_server_replicamanager_{name}")), 3.0, "{name}");
     }
     for name in ["underreplicatedpartitions", "underminisrpartitioncount", "offlinereplicacount"] {
         assert_eq!(after[&format!("kafka_server_replicamanager_{name}")], 0.0, "{name}");
     }
-    assert_eq!(grew("kafka_controller_kafkacontroller_globaltopiccount"), 1.0);
-    assert_eq!(grew("kafka_controller_kafkacontroller_globalpartitioncount"), 3.0);
+    assert_eq!(delta("kafka_controller_kafkacontroller_globaltopiccount"), 1.0);
+    assert_eq!(delta("kafka_controller_kafkacontroller_globalpartitioncount"), 3.0);
 
     let states = [
         ("kafka_controller_kafkacontroller_activecontrollercount", 1.0),
@@ -136,7 +136,7 @@ async fn the_state_of_the_node_is_what_it_is() {
 
 /// The difference between the two is the consumer lag.
 #[tokio::test(flavor = "multi_thread")]
-async fn how_far_groups_are_is_told_beside_where_partitions_end() {
+async fn committed_offsets_and_end_offsets_are_exported() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -145,7 +145,7 @@ async fn how_far_groups_are_is_told_beside_where_partitions_end() {
     ready(&mut client, group).await;
     assert_eq!(commit(&mut client, group, None, ("t", Uuid::ZERO), 1, 8).await, 0);
 
-    let told = scrape(&node).await;
+    let samples = scrape(&node).await;
     for (name, expected) in [
         (r#"kafka_consumergroup_current_offset{consumergroup="of \"a\"",topic="t",partition="0"}"#, 1.0),
         (r#"kafka_consumergroup_members{consumergroup="of \"a\""}"#, 0.0),
@@ -153,19 +153,19 @@ async fn how_far_groups_are_is_told_beside_where_partitions_end() {
         (r#"kafka_topic_partition_oldest_offset{topic="t",partition="0"}"#, 0.0),
         ("ottla_consumergroups_left_out", 0.0),
     ] {
-        assert_eq!(told.get(name), Some(&expected), "{name}");
+        assert_eq!(samples.get(name), Some(&expected), "{name}");
     }
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn controllers_tell_of_the_cluster_and_leaders_of_their_isrs() {
+async fn controllers_export_cluster_metrics_and_leaders_export_isr_changes() {
     let http = [("ottla.http.listener", "127.0.0.1:0")];
     let pair = Pair::start_with(&http, &http).await;
     let mut client = pair.client().await;
     client.create_topic("t", 1, &[]).await;
     let image = || pair.broker.broker().image();
-    until("there", || image().topics.by_name("t").is_some()).await;
+    until("the topic exists", || image().topics.by_name("t").is_some()).await;
 
     let leader = image().topics.by_name("t").unwrap().partitions[&0].leader;
     let both = ReassignablePartition { replicas: Some(vec![3 - leader, leader]), ..Default::default() };
@@ -176,15 +176,15 @@ async fn controllers_tell_of_the_cluster_and_leaders_of_their_isrs() {
     until("in sync", || image().topics.by_name("t").unwrap().partitions[&0].isr.len() == 2).await;
 
     let nodes = [scrape_node(&pair.controller).await, scrape_node(&pair.broker).await];
-    let told = |name: &str| nodes.each_ref().map(|node| node.get(name).copied());
+    let sample = |name: &str| nodes.each_ref().map(|node| node.get(name).copied());
     let controllers = "kafka_controller_kafkacontroller";
-    assert_eq!(told(&format!("{controllers}_activecontrollercount")), [Some(1.0), None]);
-    assert_eq!(told(&format!("{controllers}_activebrokercount")), [Some(2.0), None]);
-    assert_eq!(told(&format!("{controllers}_preferredreplicaimbalancecount")), [Some(1.0), None]);
-    assert_eq!(told("kafka_server_raftmetrics_current_leader"), [Some(1.0), None]);
+    assert_eq!(sample(&format!("{controllers}_activecontrollercount")), [Some(1.0), None]);
+    assert_eq!(sample(&format!("{controllers}_activebrokercount")), [Some(2.0), None]);
+    assert_eq!(sample(&format!("{controllers}_preferredreplicaimbalancecount")), [Some(1.0), None]);
+    assert_eq!(sample("kafka_server_raftmetrics_current_leader"), [Some(1.0), None]);
     let expected = |id: i32| Some(if id == leader { 1.0 } else { 0.0 });
-    assert_eq!(told("kafka_server_replicamanager_isrexpands_total"), [expected(1), expected(2)]);
-    assert_eq!(told("kafka_server_replicamanager_isrshrinks_total"), [Some(0.0), Some(0.0)]);
+    assert_eq!(sample("kafka_server_replicamanager_isrexpands_total"), [expected(1), expected(2)]);
+    assert_eq!(sample("kafka_server_replicamanager_isrshrinks_total"), [Some(0.0), Some(0.0)]);
     pair.stop().await;
 }
 
@@ -200,9 +200,9 @@ async fn connections_are_counted_while_they_are_open() {
     assert_eq!(scrape(&node).await[CONNECTIONS], 2.0);
 
     drop(second);
-    let begun = Instant::now();
+    let started = Instant::now();
     while scrape(&node).await[CONNECTIONS] > 1.0 {
-        assert!(begun.elapsed() < TEST_TIMEOUT, "the broker notices that a client is gone");
+        assert!(started.elapsed() < TEST_TIMEOUT, "the broker notices that a client is gone");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 

@@ -40,7 +40,7 @@ pub async fn start(dir: &Path, overrides: &[(&str, &str)]) -> (Node, Client) {
 }
 
 fn move_request(moves: &[(String, &str, i32)]) -> AlterReplicaLogDirsRequest {
-    let one = |(path, topic, partition): &(String, &str, i32)| AlterReplicaLogDir {
+    let to_entry = |(path, topic, partition): &(String, &str, i32)| AlterReplicaLogDir {
         path: Str::from(path.clone()),
         topics: vec![AlterReplicaLogDirTopic {
             name: Str::from(*topic),
@@ -49,25 +49,25 @@ fn move_request(moves: &[(String, &str, i32)]) -> AlterReplicaLogDirsRequest {
         }],
         ..Default::default()
     };
-    AlterReplicaLogDirsRequest { dirs: moves.iter().map(one).collect(), ..Default::default() }
+    AlterReplicaLogDirsRequest { dirs: moves.iter().map(to_entry).collect(), ..Default::default() }
 }
 
 pub async fn alter(client: &mut Client, path: String, topic: &str, partition: i32) -> ErrorCode {
-    let answer = client.call(&move_request(&[(path, topic, partition)]), 2).await;
-    ErrorCode::try_from(answer.results[0].partitions[0].error_code).unwrap()
+    let response = client.call(&move_request(&[(path, topic, partition)]), 2).await;
+    ErrorCode::try_from(response.results[0].partitions[0].error_code).unwrap()
 }
 
 /// The DescribeLogDirs entries for one partition of `t` in `dir`.
 async fn described(client: &mut Client, dir: &str, partition: i32) -> Vec<DescribeLogDirsPartition> {
-    let answer = client.call(&DescribeLogDirsRequest { topics: None, ..Default::default() }, 4).await;
-    let found = answer.results.into_iter().filter(|result| *result.log_dir == *dir);
+    let response = client.call(&DescribeLogDirsRequest { topics: None, ..Default::default() }, 4).await;
+    let found = response.results.into_iter().filter(|result| *result.log_dir == *dir);
     let topics = found.flat_map(|result| result.topics).filter(|topic| *topic.name == *"t");
     topics.flat_map(|topic| topic.partitions).filter(|row| row.partition_index == partition).collect()
 }
 
 /// Waits until the partition is stored only in the directory `to`.
 pub async fn until_moved(client: &mut Client, dir: &Path, to: &str, partition: i32) {
-    let look = async {
+    let poll = async {
         loop {
             let here = path(dir, to);
             let other = path(dir, if to == "d0" { "d1" } else { "d0" });
@@ -79,7 +79,7 @@ pub async fn until_moved(client: &mut Client, dir: &Path, to: &str, partition: i
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(TEST_TIMEOUT, look).await.expect("it moves");
+    tokio::time::timeout(TEST_TIMEOUT, poll).await.expect("the move completes");
 }
 
 /// The directory that does not contain the partition.
@@ -88,7 +88,7 @@ pub fn other(dir: &Path, partition: i32) -> &'static str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partitions_move_to_and_fro_while_they_are_written_to() {
+async fn partitions_move_back_and_forth_under_produce_load() {
     let dir = tempfile::tempdir().unwrap();
     let (mut node, mut client) = start(dir.path(), &[]).await;
     client.create_topic("t", PARTITIONS, &[]).await;
@@ -128,7 +128,7 @@ async fn partitions_move_to_and_fro_while_they_are_written_to() {
         let image = node.broker().controller.image();
         for (partition, target) in (0..).zip(&targets) {
             let directories = node.broker().partitions.directories();
-            let target = directories.iter().find(|one| one.path().ends_with(target)).unwrap();
+            let target = directories.iter().find(|directory| directory.path().ends_with(target)).unwrap();
             assert_eq!(image.partition("t", partition).unwrap().directory_of(1), Some(target.id()));
         }
     }
@@ -136,7 +136,7 @@ async fn partitions_move_to_and_fro_while_they_are_written_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn through_kills_nothing_acknowledged_is_lost() {
+async fn crashes_during_moves_lose_no_acknowledged_records() {
     let dir = tempfile::tempdir().unwrap();
     let port = free_port();
     let dirs = format!("log.dirs={}", log_dirs(dir.path()));
@@ -169,10 +169,10 @@ async fn through_kills_nothing_acknowledged_is_lost() {
                 if client.try_send(&request, 9).await.is_none() {
                     return;
                 }
-                let Some((_, answer)) = client.try_receive::<ProduceRequest>(9).await else { return };
-                let answer = only_partition(answer);
-                assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
-                acked[partition].push((answer.base_offset, value));
+                let Some((_, response)) = client.try_receive::<ProduceRequest>(9).await else { return };
+                let response = only_partition(response);
+                assert_eq!(response.error_code, 0, "{:?}", response.error_message);
+                acked[partition].push((response.base_offset, value));
             }
         };
         tokio::join!(kill, load);
@@ -181,12 +181,12 @@ async fn through_kills_nothing_acknowledged_is_lost() {
     let process = Process::start(dir.path(), port, &[&dirs], None).await;
     let mut client = Client::connect(process.address).await;
     check(&mut client, &acked).await;
-    assert!(acked.iter().map(Vec::len).sum::<usize>() > 100, "the load did something");
+    assert!(acked.iter().map(Vec::len).sum::<usize>() > 100, "too few records were acknowledged");
 
     for partition in 0..PARTITIONS {
-        let goal = other(dir.path(), partition);
-        assert_eq!(alter(&mut client, path(dir.path(), goal), "t", partition).await, ErrorCode::None);
-        until_moved(&mut client, dir.path(), goal, partition).await;
+        let target = other(dir.path(), partition);
+        assert_eq!(alter(&mut client, path(dir.path(), target), "t", partition).await, ErrorCode::None);
+        until_moved(&mut client, dir.path(), target, partition).await;
     }
     check(&mut client, &acked).await;
 }
@@ -203,13 +203,13 @@ async fn check(client: &mut Client, acked: &[Vec<(i64, String)>]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_moved_is_told_for_each_partition() {
+async fn errors_are_reported_per_partition() {
     let dir = tempfile::tempdir().unwrap();
     let (node, mut client) = start(dir.path(), &[]).await;
     client.create_topic("t", 1, &[]).await;
-    let here = if other(dir.path(), 0) == "d1" { "d0" } else { "d1" };
+    let current = if other(dir.path(), 0) == "d1" { "d0" } else { "d1" };
     let moves = [
-        (path(dir.path(), here), "t", 0),
+        (path(dir.path(), current), "t", 0),
         (path(dir.path(), "d1"), "t", 7),
         (path(dir.path(), "d1"), "unknown", 0),
         ("/nowhere".to_owned(), "elsewhere", 0),
@@ -217,20 +217,20 @@ async fn what_cannot_be_moved_is_told_for_each_partition() {
     ];
 
     for version in [1, 2] {
-        let answer = client.call(&move_request(&moves), version).await;
-        let mut told: Vec<_> = answer
+        let response = client.call(&move_request(&moves), version).await;
+        let mut results: Vec<_> = response
             .results
             .iter()
             .flat_map(|topic| {
                 let name = topic.topic_name.to_string();
-                topic.partitions.iter().map(move |it| {
-                    (name.clone(), it.partition_index, ErrorCode::try_from(it.error_code).unwrap())
+                topic.partitions.iter().map(move |row| {
+                    (name.clone(), row.partition_index, ErrorCode::try_from(row.error_code).unwrap())
                 })
             })
             .collect();
-        told.sort_by_key(|(name, index, _)| (name.clone(), *index));
+        results.sort_by_key(|(name, index, _)| (name.clone(), *index));
         assert_eq!(
-            told,
+            results,
             [
                 ("elsewhere".into(), 0, ErrorCode::LogDirNotFound),
                 ("t".into(), 0, ErrorCode::None),
@@ -266,7 +266,7 @@ async fn begin_slow_move(dir: &Path, overrides: &[(&str, &str)]) -> (Node, Clien
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_move_takes_no_more_than_configured() {
+async fn moves_are_throttled() {
     let dir = tempfile::tempdir().unwrap();
     let (node, mut client, target) = begin_slow_move(dir.path(), &[]).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -287,16 +287,16 @@ async fn a_move_takes_no_more_than_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rate_of_moves_is_measured_over_the_configured_time() {
+async fn the_move_rate_is_measured_over_the_configured_window() {
     let prefix = "alter.log.dirs.replication.quota.window";
     let num = format!("{prefix}.num");
     let seconds = format!("{prefix}.size.seconds");
-    for (samples, length, moves) in [("1", "1", true), ("3600", "3600", true), ("3600", "1", false)] {
+    for (samples, length, completes) in [("1", "1", true), ("3600", "3600", true), ("3600", "1", false)] {
         let dir = tempfile::tempdir().unwrap();
         let (node, mut client, target) =
             begin_slow_move(dir.path(), &[(&*num, samples), (&*seconds, length)]).await;
 
-        if moves {
+        if completes {
             until_moved(&mut client, dir.path(), target, 0).await;
         } else {
             tokio::time::sleep(Duration::from_secs(4)).await;
@@ -310,7 +310,7 @@ async fn the_rate_of_moves_is_measured_over_the_configured_time() {
 /// The concatenated contents of a partition's segments.
 fn bytes_of(dir: &Path) -> Vec<u8> {
     let mut files: Vec<_> = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
-    files.retain(|file| file.extension().is_some_and(|end| end == "log"));
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "log"));
     files.sort();
     files.iter().flat_map(|file| std::fs::read(file).unwrap()).collect()
 }
@@ -326,15 +326,15 @@ async fn has_all(pair: &Pair, isr: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_moves_to_and_fro_and_stays_in_sync() {
+async fn a_follower_moves_back_and_forth_and_stays_in_sync() {
     let dir = tempfile::tempdir().unwrap();
     let dirs = log_dirs(dir.path());
     let pair = Pair::start_with(&[], &[("log.dirs", &dirs)]).await;
     let mut leader = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     let mut follower = pair.client().await;
     leader.create_on("t", &[1, 2]).await;
-    until("the leader is there", || pair.controller.broker().partitions.find("t", 0).is_some()).await;
-    until("the follower is there", || pair.broker.broker().partitions.find("t", 0).is_some()).await;
+    until("the leader replica exists", || pair.controller.broker().partitions.find("t", 0).is_some()).await;
+    until("the follower replica exists", || pair.broker.broker().partitions.find("t", 0).is_some()).await;
 
     let mut written = Vec::new();
     for round in 0..3 {
@@ -350,17 +350,20 @@ async fn a_follower_moves_to_and_fro_and_stays_in_sync() {
 
         until_moved(&mut follower, dir.path(), target, 0).await;
         has_all(&pair, 2).await;
-        let own = bytes_of(&dir.path().join(target).join("t-0"));
-        assert!(own == bytes_of(&pair.dir.path().join("1/t-0")), "round {round}: the replicas differ");
+        let follower_bytes = bytes_of(&dir.path().join(target).join("t-0"));
+        assert!(
+            follower_bytes == bytes_of(&pair.dir.path().join("1/t-0")),
+            "round {round}: the replicas differ"
+        );
 
         let image = pair.controller.broker().controller.image();
         let directories = pair.broker.broker().partitions.directories();
-        let place = directories.iter().find(|one| one.path().ends_with(target)).unwrap();
-        assert_eq!(image.partition("t", 0).unwrap().directory_of(2), Some(place.id()), "round {round}");
+        let target_dir = directories.iter().find(|directory| directory.path().ends_with(target)).unwrap();
+        assert_eq!(image.partition("t", 0).unwrap().directory_of(2), Some(target_dir.id()), "round {round}");
     }
 
     let shrinks = pair.controller.broker().partitions.context().isr_changes.counted().shrinks;
-    assert_eq!(shrinks, 0, "a move costs no follower its place");
+    assert_eq!(shrinks, 0, "a move does not shrink the ISR");
 
     // Make the moved replica the leader, and read from it.
     let moved = ReassignablePartition { replicas: Some(vec![2]), ..Default::default() };

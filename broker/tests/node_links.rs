@@ -22,8 +22,8 @@ async fn start(mounted: &Mounted, more: &[(&'static str, &str)]) -> TestNode {
 }
 
 /// A TLS client config that presents `cert` and trusts `ca`.
-fn settings(made: &Made, ours: &Authority) -> Arc<ClientConfig> {
-    Arc::new(identity(made, &ours.pem()).client().unwrap())
+fn settings(cert: &Made, ca: &Authority) -> Arc<ClientConfig> {
+    Arc::new(identity(cert, &ca.pem()).client().unwrap())
 }
 
 async fn ask<R: Request>(
@@ -33,41 +33,41 @@ async fn ask<R: Request>(
 ) -> Result<R::Response, CallError> {
     let encryption = settings.map(|settings| Encryption::new(move || Some(Arc::clone(&settings)), true));
     let client_id = Str::from_static("test");
-    let longest_answer = 1 << 20;
+    let max_response_bytes = 1 << 20;
     let security = Security { encryption, login: None };
-    let options = Options { client_id, deadline: TEST_TIMEOUT, longest_answer, security };
+    let options = Options { client_id, deadline: TEST_TIMEOUT, longest_answer: max_response_bytes, security };
 
     Connection::open(&node.address.to_string(), options).await?.send(request).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_comes_with_a_certificate_of_the_cluster_is_a_node_and_may_do_everything() {
-    let ours = Authority::new("ours");
-    let other = Authority::new("other");
-    let mounted = Mounted::new(&ours.peer("127.0.0.1"), &ours.pem());
+async fn a_peer_with_a_cluster_certificate_has_full_access() {
+    let ca = Authority::new("ours");
+    let other_ca = Authority::new("other");
+    let mounted = Mounted::new(&ca.peer("127.0.0.1"), &ca.pem());
     let node = start(&mounted, &[("authorizer.class.name", ACLS)]).await;
 
     let cluster =
         DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
     let plain = ask(&node, None, &cluster).await.unwrap();
     assert_eq!(plain.cluster_authorized_operations, 0);
-    let peer = ask(&node, Some(settings(&ours.peer("demo-1"), &ours)), &cluster).await.unwrap();
+    let peer = ask(&node, Some(settings(&ca.peer("demo-1"), &ca)), &cluster).await.unwrap();
     assert_ne!(peer.cluster_authorized_operations, 0);
-    let stranger = ask(&node, Some(settings(&other.peer("demo-1"), &ours)), &cluster).await;
-    assert!(stranger.is_err(), "{stranger:?}");
+    let untrusted = ask(&node, Some(settings(&other_ca.peer("demo-1"), &ca)), &cluster).await;
+    assert!(untrusted.is_err(), "{untrusted:?}");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn plain_text_is_let_in_as_long_as_configured() {
-    let ours = Authority::new("ours");
-    let mounted = Mounted::new(&ours.peer("127.0.0.1"), &ours.pem());
+async fn plaintext_connections_are_accepted_only_if_enabled() {
+    let ca = Authority::new("ours");
+    let mounted = Mounted::new(&ca.peer("127.0.0.1"), &ca.pem());
 
-    for (enabled, lets_in) in [("true", true), ("false", false)] {
+    for (enabled, accepted) in [("true", true), ("false", false)] {
         let node = start(&mounted, &[("ottla.nodes.plaintext.enable", enabled)]).await;
         let plain = ask(&node, None, &DescribeClusterRequest::default()).await;
-        assert_eq!(plain.is_ok(), lets_in, "{plain:?}");
-        let peer = settings(&ours.peer("demo-1"), &ours);
+        assert_eq!(plain.is_ok(), accepted, "{plain:?}");
+        let peer = settings(&ca.peer("demo-1"), &ca);
         ask(&node, Some(peer), &DescribeClusterRequest::default()).await.unwrap();
         node.stop().await;
     }
@@ -75,9 +75,9 @@ async fn plain_text_is_let_in_as_long_as_configured() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_certificate_replaces_sasl_if_configured() {
-    let ours = Authority::new("ours");
-    let other = Authority::new("other");
-    let mounted = Mounted::new(&ours.peer("127.0.0.1"), &ours.pem());
+    let ca = Authority::new("ours");
+    let other_ca = Authority::new("other");
+    let mounted = Mounted::new(&ca.peer("127.0.0.1"), &ca.pem());
     let module = r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="x" user_a="x";"#;
 
     for skips in [false, true] {
@@ -91,9 +91,9 @@ async fn a_node_certificate_replaces_sasl_if_configured() {
         let node = start(&mounted, &sasl).await;
 
         let request = DescribeClusterRequest::default();
-        let peer = ask(&node, Some(settings(&ours.peer("demo-1"), &ours)), &request).await;
+        let peer = ask(&node, Some(settings(&ca.peer("demo-1"), &ca)), &request).await;
         assert_eq!(peer.is_ok(), skips, "{peer:?}");
-        assert!(ask(&node, Some(settings(&other.peer("demo-1"), &ours)), &request).await.is_err());
+        assert!(ask(&node, Some(settings(&other_ca.peer("demo-1"), &ca)), &request).await.is_err());
         assert!(ask(&node, None, &request).await.is_err());
         node.stop().await;
     }
@@ -101,7 +101,7 @@ async fn a_node_certificate_replaces_sasl_if_configured() {
 
 /// Secures inter-node traffic with Kafka's standard properties: mutual TLS to the controller, and SASL_SSL
 /// between brokers.
-fn closed(dir: &std::path::Path, made: &Made, ours: &Authority) -> Vec<(&'static str, String)> {
+fn closed(dir: &std::path::Path, cert: &Made, ca: &Authority) -> Vec<(&'static str, String)> {
     let file = |name: &str, text: String| {
         std::fs::write(dir.join(name), text).unwrap();
         dir.join(name).display().to_string()
@@ -111,8 +111,8 @@ fn closed(dir: &std::path::Path, made: &Made, ours: &Authority) -> Vec<(&'static
 
     vec![
         ("listener.security.protocol.map", "PLAINTEXT:SASL_SSL,CONTROLLER:SSL".to_owned()),
-        ("ssl.keystore.location", file("node.pem", made.pem())),
-        ("ssl.truststore.location", file("ca.pem", ours.pem())),
+        ("ssl.keystore.location", file("node.pem", cert.pem())),
+        ("ssl.truststore.location", file("ca.pem", ca.pem())),
         ("listener.name.controller.ssl.client.auth", "required".to_owned()),
         ("sasl.enabled.mechanisms", "PLAIN".to_owned()),
         ("sasl.mechanism.inter.broker.protocol", "PLAIN".to_owned()),
@@ -121,30 +121,30 @@ fn closed(dir: &std::path::Path, made: &Made, ours: &Authority) -> Vec<(&'static
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_call_each_other_by_tls_and_with_a_password_as_configured() {
-    let ours = Authority::new("ours");
+async fn nodes_connect_to_each_other_with_tls_and_sasl() {
+    let ca = Authority::new("ours");
     let dir = tempfile::tempdir().unwrap();
     // The certificate is for another host, so this works only without hostname verification.
-    let settings = closed(dir.path(), &ours.peer("elsewhere"), &ours);
+    let settings = closed(dir.path(), &ca.peer("elsewhere"), &ca);
     let any_name = [&borrowed(&settings)[..], &[("ssl.endpoint.identification.algorithm", "")]].concat();
     let pair = Pair::start_with(&any_name, &any_name).await;
 
-    let own = settings_of(&ours);
-    let encryption = Some(Encryption::new(move || Some(Arc::clone(&own)), true));
+    let tls = settings_of(&ca);
+    let encryption = Some(Encryption::new(move || Some(Arc::clone(&tls)), true));
     let user = "admin".to_owned();
     let password = "x".to_owned();
     let login = Some(Arc::new(Login { mechanism: Mechanism::Plain, user, password, is_token: false }));
     let client_id = Str::from_static("test");
-    let longest_answer = 1 << 20;
+    let max_response_bytes = 1 << 20;
     let security = Security { encryption, login };
-    let options = Options { client_id, deadline: TEST_TIMEOUT, longest_answer, security };
+    let options = Options { client_id, deadline: TEST_TIMEOUT, longest_answer: max_response_bytes, security };
 
     let address = pair.broker.address("PLAINTEXT").unwrap().to_string();
-    let refused = Connection::open(&address, options.clone()).await;
-    assert!(refused.is_err(), "this client looks at the host: {refused:?}");
+    let result = Connection::open(&address, options.clone()).await;
+    assert!(result.is_err(), "this client verifies the hostname: {result:?}");
     pair.stop().await;
 
-    let settings = closed(dir.path(), &ours.peer("127.0.0.1"), &ours);
+    let settings = closed(dir.path(), &ca.peer("127.0.0.1"), &ca);
     let pair = Pair::start_with(&borrowed(&settings), &borrowed(&settings)).await;
     let address = pair.broker.address("PLAINTEXT").unwrap().to_string();
     let mut client = Connection::open(&address, options.clone()).await.unwrap();
@@ -172,6 +172,6 @@ async fn nodes_call_each_other_by_tls_and_with_a_password_as_configured() {
 }
 
 /// A TLS client config that trusts `ca`.
-fn settings_of(ours: &Authority) -> Arc<ClientConfig> {
-    settings(&ours.peer("client"), ours)
+fn settings_of(ca: &Authority) -> Arc<ClientConfig> {
+    settings(&ca.peer("client"), ca)
 }

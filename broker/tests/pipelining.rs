@@ -17,8 +17,8 @@ async fn produces_keep_their_order() {
     }
 
     for (offset, id) in sent.into_iter().enumerate() {
-        let (answered, response) = client.receive::<ProduceRequest>(9).await;
-        assert_eq!(answered, id);
+        let (correlation_id, response) = client.receive::<ProduceRequest>(9).await;
+        assert_eq!(correlation_id, id);
         assert_eq!(only_partition(response).base_offset, offset as i64);
     }
 
@@ -28,7 +28,7 @@ async fn produces_keep_their_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_request_is_not_overtaken_by_answers() {
+async fn a_fast_response_does_not_overtake_a_slow_one() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -48,14 +48,14 @@ async fn a_slow_request_is_not_overtaken_by_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn acks_0_has_no_answer_and_closes_on_failure() {
+async fn acks_0_gets_no_response_and_closes_the_connection_on_failure() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
 
     client.send(&produce_request("t", 0, batch(&["silent"], None), 0), 9).await;
     let after = client.produce("t", 0, batch(&["heard"], None)).await;
-    assert_eq!(after.base_offset, 1, "the answer is the second's, and the first was appended");
+    assert_eq!(after.base_offset, 1, "the first batch was appended without a response");
 
     client.send(&produce_request("nowhere", 9, batch(&["lost"], None), 0), 9).await;
     assert!(client.is_closed().await);

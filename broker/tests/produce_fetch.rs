@@ -5,7 +5,7 @@ use ottla_wire::messages::{FetchRequest, MetadataRequest, ProduceRequest};
 use ottla_wire::{ApiKey, ErrorCode, Str, Uuid};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_produced_at_any_version_is_fetched_at_any_version() {
+async fn records_produced_in_any_version_can_be_fetched_in_any_version() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -39,7 +39,7 @@ async fn what_is_produced_at_any_version_is_fetched_at_any_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_by_time_and_at_the_ends() {
+async fn list_offsets_finds_the_earliest_latest_and_by_timestamp() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -52,12 +52,12 @@ async fn offsets_by_time_and_at_the_ends() {
     assert_eq!(client.list_offset("t", 0, -1).await, 3, "latest");
     assert_eq!(client.list_offset("t", 0, before).await, 0, "by time");
     assert_eq!(client.list_offset("t", 0, before + 3_600_000).await, -1, "in the future");
-    assert!((0..3).contains(&client.list_offset("t", 0, -3).await), "of the largest timestamp");
+    assert!((0..3).contains(&client.list_offset("t", 0, -3).await), "max timestamp");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_there_has_its_own_error() {
+async fn invalid_requests_return_specific_errors() {
     let node = TestNode::start_with(&[("auto.create.topics.enable", "false")]).await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -85,7 +85,7 @@ async fn what_is_not_there_has_its_own_error() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fetch_respects_its_limits_but_gives_one_batch() {
+async fn fetch_respects_its_size_limits_but_returns_at_least_one_batch() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 2, &[]).await;
@@ -105,11 +105,7 @@ async fn fetch_respects_its_limits_but_gives_one_batch() {
     request.max_bytes = 100;
     let response = client.call::<FetchRequest>(&request, 12).await;
     let counts: Vec<_> = response.responses[0].partitions.iter().map(|data| values(data).len()).collect();
-    assert_eq!(
-        counts,
-        [1, 0],
-        "the first partition gives its first batch whatever its size, the second nothing"
-    );
+    assert_eq!(counts, [1, 0], "only the first batch of the first partition may exceed the limit");
 
     request.max_bytes = 50 << 20;
     request.topics[0].partitions[0].partition_max_bytes = 21_000;
@@ -120,7 +116,7 @@ async fn fetch_respects_its_limits_but_gives_one_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn min_insync_replicas_above_the_number_of_replicas_asks_for_all_of_them() {
+async fn min_insync_replicas_is_capped_at_the_replication_factor() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("min.insync.replicas", "2")]).await;

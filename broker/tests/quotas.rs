@@ -59,12 +59,12 @@ async fn described(client: &mut Client) -> Vec<(String, String, f64)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn quotas_are_kept_and_wrong_ones_refused() {
+async fn valid_quotas_persist_and_invalid_ones_are_rejected() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
 
     let user = [("user", Some("u"))];
-    for (entity, key, value, named) in [
+    for (entity, key, value, expected_text) in [
         (&user[..], "nonsense", 1.0, "nonsense"),
         (&user, "producer_byte_rate", 0.0, "producer_byte_rate"),
         (&user, "producer_byte_rate", -1.0, "producer_byte_rate"),
@@ -84,33 +84,33 @@ async fn quotas_are_kept_and_wrong_ones_refused() {
         (&[], "producer_byte_rate", 5.0, "empty"),
     ] {
         let (code, message) = alter(&mut client, entity, key, Some(value)).await;
-        assert!(code == ErrorCode::InvalidRequest && message.contains(named), "{code} {message}");
+        assert!(code == ErrorCode::InvalidRequest && message.contains(expected_text), "{code} {message}");
     }
     assert_eq!(described(&mut client).await, []);
 
-    let set = [
+    let valid = [
         (&[("client-id", Some("c")), ("user", None)][..], "producer_byte_rate", 1e6),
         (&user, "consumer_byte_rate", 2e6),
         (&user, "request_percentage", 12.5),
         (&user, "controller_mutation_rate", 0.5),
         (&[("ip", Some("127.0.0.9"))], "connection_creation_rate", 5.0),
     ];
-    for (entity, key, value) in set {
+    for (entity, key, value) in valid {
         assert_eq!(alter(&mut client, entity, key, Some(value)).await.0, ErrorCode::None);
     }
 
     let node = node.restart(&[]).await;
     let mut client = node.client().await;
-    let kept = [
+    let expected = [
         ("client-id=c,user=<default>".to_owned(), "producer_byte_rate".to_owned(), 1e6),
         ("ip=127.0.0.9".to_owned(), "connection_creation_rate".to_owned(), 5.0),
         ("user=u".to_owned(), "consumer_byte_rate".to_owned(), 2e6),
         ("user=u".to_owned(), "controller_mutation_rate".to_owned(), 0.5),
         ("user=u".to_owned(), "request_percentage".to_owned(), 12.5),
     ];
-    assert_eq!(described(&mut client).await, kept);
+    assert_eq!(described(&mut client).await, expected);
 
-    for (entity, key, _) in set {
+    for (entity, key, _) in valid {
         assert_eq!(alter(&mut client, entity, key, None).await.0, ErrorCode::None);
     }
     assert_eq!(described(&mut client).await, []);
@@ -118,7 +118,7 @@ async fn quotas_are_kept_and_wrong_ones_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_producer_beyond_its_quota_is_answered_and_then_not_read() {
+async fn a_producer_over_its_quota_gets_a_response_and_is_then_muted() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -135,24 +135,24 @@ async fn a_producer_beyond_its_quota_is_answered_and_then_not_read() {
 
     let sent = Instant::now();
     let response = client.call(&produce_request("t", 0, records.clone(), -1), 9).await;
-    let answered = sent.elapsed();
-    let pause = response.throttle_time_ms;
-    assert!((500..2000).contains(&pause), "{pause} ms for about 200 bytes too many");
-    assert_eq!(only_partition(response).base_offset, 1, "it was appended all the same");
+    let response_time = sent.elapsed();
+    let throttle_ms = response.throttle_time_ms;
+    assert!((500..2000).contains(&throttle_ms), "{throttle_ms} ms for about 200 bytes too many");
+    assert_eq!(only_partition(response).base_offset, 1, "the batch is still appended");
 
     client.call(&MetadataRequest::default(), 12).await;
-    let muted = sent.elapsed() - answered;
-    assert!(muted >= Duration::from_millis(u64::try_from(pause).unwrap()) - Duration::from_millis(100));
+    let muted = sent.elapsed() - response_time;
+    assert!(muted >= Duration::from_millis(u64::try_from(throttle_ms).unwrap()) - Duration::from_millis(100));
 
     let mut other = node.client().await;
     let sent = Instant::now();
     other.call(&MetadataRequest::default(), 12).await;
-    assert!(sent.elapsed() < Duration::from_secs(1), "other connections go on");
+    assert!(sent.elapsed() < Duration::from_secs(1), "other connections are not muted");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_consumer_beyond_its_quota_gets_nothing_until_the_pause_is_over() {
+async fn a_consumer_over_its_quota_gets_an_empty_response_and_is_muted() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -160,20 +160,23 @@ async fn a_consumer_beyond_its_quota_gets_nothing_until_the_pause_is_over() {
     let quota = [("client-id", None)];
     assert_eq!(alter(&mut client, &quota, "consumer_byte_rate", Some(350.0)).await.0, ErrorCode::None);
 
-    let got = client.call(&fetch_request("t", 0, 0), 12).await;
-    assert_eq!(got.throttle_time_ms, 0);
-    assert!(!got.responses[0].partitions[0].records.as_ref().unwrap().is_empty());
+    let response = client.call(&fetch_request("t", 0, 0), 12).await;
+    assert_eq!(response.throttle_time_ms, 0);
+    assert!(!response.responses[0].partitions[0].records.as_ref().unwrap().is_empty());
 
     let sent = Instant::now();
     let throttled = client.call(&fetch_request("t", 0, 0), 12).await;
     assert!(throttled.throttle_time_ms > 0 && throttled.responses.is_empty() && throttled.error_code == 0);
     client.call(&MetadataRequest::default(), 12).await;
-    let pause = Duration::from_millis(u64::try_from(throttled.throttle_time_ms).unwrap());
-    assert!(sent.elapsed() >= pause - Duration::from_millis(100));
+    let throttle = Duration::from_millis(u64::try_from(throttled.throttle_time_ms).unwrap());
+    assert!(sent.elapsed() >= throttle - Duration::from_millis(100));
 
     assert_eq!(alter(&mut client, &quota, "consumer_byte_rate", None).await.0, ErrorCode::None);
-    let got = client.call(&fetch_request("t", 0, 0), 12).await;
-    assert!(got.throttle_time_ms == 0 && !got.responses.is_empty(), "without a quota there is no pause");
+    let response = client.call(&fetch_request("t", 0, 0), 12).await;
+    assert!(
+        response.throttle_time_ms == 0 && !response.responses.is_empty(),
+        "no throttling without a quota"
+    );
     node.stop().await;
 }
 
@@ -188,7 +191,7 @@ fn creation(name: &str, partitions: i32, validate_only: bool) -> CreateTopicsReq
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_changes_too_many_topics_is_refused_or_slowed_down() {
+async fn mutations_over_the_quota_are_rejected_or_throttled() {
     let node = TestNode::start().await;
     let mut admin = node.client().await;
     admin.create_topic("there", 1, &[]).await;
@@ -198,47 +201,48 @@ async fn who_changes_too_many_topics_is_refused_or_slowed_down() {
     assert_eq!(set.0, ErrorCode::None);
 
     let mut client = node.client().await;
-    let made = client.call(&creation("a", 7, false), 7).await;
+    let created = client.call(&creation("a", 7, false), 7).await;
     assert_eq!(
-        (made.topics[0].error_code, made.throttle_time_ms),
+        (created.topics[0].error_code, created.throttle_time_ms),
         (0, 0),
-        "what goes beyond is let through once"
+        "the first request may exceed the burst"
     );
 
-    let refused = ErrorCode::ThrottlingQuotaExceeded.code();
+    let exceeded = ErrorCode::ThrottlingQuotaExceeded.code();
     let response = client.call(&creation("b", 1, false), 7).await;
-    assert_eq!(response.topics[0].error_code, refused);
+    assert_eq!(response.topics[0].error_code, exceeded);
     assert!((2000..=3000).contains(&response.throttle_time_ms), "{}", response.throttle_time_ms);
 
     let mut other = node.client().await;
     let deletion =
         DeleteTopicsRequest { topic_names: vec!["there".into()], timeout_ms: 5000, ..Default::default() };
     let response = other.call(&deletion, 5).await;
-    assert_eq!(response.responses[0].error_code, refused, "the client id pays, not the connection");
+    assert_eq!(response.responses[0].error_code, exceeded, "the quota is per client ID");
 
     let mut other = node.client().await;
-    let growth =
+    let add_partitions =
         CreatePartitionsTopic { name: "there".into(), count: 2, assignments: None, ..Default::default() };
-    let growth = CreatePartitionsRequest { topics: vec![growth], timeout_ms: 5000, ..Default::default() };
-    assert_eq!(other.call(&growth, 3).await.results[0].error_code, refused);
+    let add_partitions =
+        CreatePartitionsRequest { topics: vec![add_partitions], timeout_ms: 5000, ..Default::default() };
+    assert_eq!(other.call(&add_partitions, 3).await.results[0].error_code, exceeded);
 
     let mut old = node.client().await;
     let response = old.call(&creation("c", 1, false), 5).await;
     assert!(
         response.topics[0].error_code == 0 && response.throttle_time_ms > 0,
-        "an older version is slowed down"
+        "an older version is only throttled"
     );
 
     let mut other = node.client().await;
-    assert_eq!(other.list_offset("c", 0, -2).await, 0, "it was made");
+    assert_eq!(other.list_offset("c", 0, -2).await, 0, "the topic was created");
     let sent = Instant::now();
     old.call(&MetadataRequest::default(), 12).await;
-    assert!(sent.elapsed() > Duration::from_secs(1), "and its client was not read");
+    assert!(sent.elapsed() > Duration::from_secs(1), "the connection was muted");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_takes_too_much_time_is_not_read_for_a_second_at_most() {
+async fn the_request_quota_throttles_for_at_most_one_second() {
     let node = TestNode::start().await;
     let mut admin = node.client().await;
     admin.create_topic("t", 1, &[]).await;
@@ -249,11 +253,11 @@ async fn who_takes_too_much_time_is_not_read_for_a_second_at_most() {
 
     let mut client = node.client().await;
     let sent = Instant::now();
-    let pause = client.call(&MetadataRequest::default(), 12).await.throttle_time_ms;
-    assert_eq!(pause, 1000, "the length of a sample");
+    let throttle_ms = client.call(&MetadataRequest::default(), 12).await.throttle_time_ms;
+    assert_eq!(throttle_ms, 1000, "the length of a sample");
     let fetched = client.call(&fetch_request("t", 0, 0), 12).await;
     assert!(sent.elapsed() > Duration::from_millis(900));
-    assert!(fetched.throttle_time_ms == 1000 && fetched.responses.is_empty(), "nothing is fetched then");
+    assert!(fetched.throttle_time_ms == 1000 && fetched.responses.is_empty(), "empty while throttled");
 
     let mut client = node.client().await;
     let produced = client.call(&produce_request("t", 0, batch(&["y"], None), -1), 9).await;
@@ -263,7 +267,7 @@ async fn who_takes_too_much_time_is_not_read_for_a_second_at_most() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_address_that_connects_too_often_is_closed_after_a_pause() {
+async fn connections_over_the_ip_rate_quota_are_closed_after_a_delay() {
     let node = TestNode::start().await;
     let mut admin = node.client().await;
     let set = alter(&mut admin, &[("ip", None)], "connection_creation_rate", Some(1.0)).await;
@@ -274,15 +278,15 @@ async fn an_address_that_connects_too_often_is_closed_after_a_pause() {
         let mut client = node.client().await;
         served += usize::from(client.call(&MetadataRequest::default(), 12).await.throttle_time_ms == 0);
     }
-    assert_eq!(served, 10, "ten seconds are credit");
+    assert_eq!(served, 10, "the burst is ten seconds of quota");
 
     let mut client = node.client().await;
-    let tried = Instant::now();
+    let started = Instant::now();
     assert!(client.is_closed().await);
-    assert!(tried.elapsed() > Duration::from_millis(500), "a pause keeps it from coming again at once");
+    assert!(started.elapsed() > Duration::from_millis(500), "the delay prevents an immediate reconnect");
 
     let unset = alter(&mut admin, &[("ip", None)], "connection_creation_rate", None).await;
-    assert_eq!(unset.0, ErrorCode::None, "connections that are there go on");
+    assert_eq!(unset.0, ErrorCode::None, "existing connections still work");
     node.client().await.call(&MetadataRequest::default(), 12).await;
     node.stop().await;
 }

@@ -17,7 +17,8 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// A length-prefixed request of about `bytes` bytes.
 fn frame(bytes: usize, correlation_id: i32) -> Vec<u8> {
-    let topic = |at| MetadataRequestTopic { name: Some(format!("{at:098}").into()), ..Default::default() };
+    let topic =
+        |index| MetadataRequestTopic { name: Some(format!("{index:098}").into()), ..Default::default() };
     let topics = Some((0..bytes / 100).map(topic).collect());
     let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
     let body = ottla_wire::encode_request(&request, 9, correlation_id, None).unwrap().into_bytes().unwrap();
@@ -49,13 +50,13 @@ async fn trickle(socket: &mut TcpStream, wire: &[u8], held_back: usize) {
 }
 
 async fn correlation_id(stream: &mut (impl AsyncRead + Unpin)) -> i32 {
-    let mut answer = vec![0; usize::try_from(stream.read_i32().await.unwrap()).unwrap()];
-    stream.read_exact(&mut answer).await.unwrap();
-    i32::from_be_bytes(*answer.first_chunk().unwrap())
+    let mut response = vec![0; usize::try_from(stream.read_i32().await.unwrap()).unwrap()];
+    stream.read_exact(&mut response).await.unwrap();
+    i32::from_be_bytes(*response.first_chunk().unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_is_answered_however_it_arrives() {
+async fn a_fragmented_request_gets_a_response() {
     let keys = Keys::new();
     // A small receive buffer can fill up before it holds as many bytes as the node is waiting for.
     for buffer in ["102400", "4096"] {
@@ -69,14 +70,14 @@ async fn a_request_is_answered_however_it_arrives() {
             for (id, bytes) in (0..).zip([12_000, 0, 40_000, 0, 120_000, 0]) {
                 let frame = frame(bytes, id);
                 let wire = encrypted(&mut tls, &frame, record);
-                let answers = async {
+                let responses = async {
                     trickle(tls.get_mut().0, &wire, held_back).await;
                     trickle(&mut plain, &frame, held_back).await;
                     [correlation_id(&mut tls).await, correlation_id(&mut plain).await]
                 };
 
-                let answers = tokio::time::timeout(TEST_TIMEOUT, answers).await.ok();
-                assert_eq!(answers, Some([id; 2]), "{bytes} bytes, {record}, {held_back}, {buffer}");
+                let responses = tokio::time::timeout(TEST_TIMEOUT, responses).await.ok();
+                assert_eq!(responses, Some([id; 2]), "{bytes} bytes, {record}, {held_back}, {buffer}");
             }
         }
         node.stop().await;

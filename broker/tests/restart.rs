@@ -28,7 +28,7 @@ async fn data_topics_and_ids_are_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn producers_are_remembered_and_their_ids_never_reused() {
+async fn producer_state_is_recovered_and_ids_are_not_reused() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -44,7 +44,7 @@ async fn producers_are_remembered_and_their_ids_never_reused() {
     let node = node.restart(&[]).await;
     let mut client = node.client().await;
     let again = client.produce("t", 0, batches[1].clone()).await;
-    assert_eq!((again.error_code, again.base_offset), (0, 1), "a repetition is recognised");
+    assert_eq!((again.error_code, again.base_offset), (0, 1), "the duplicate is detected");
     assert!(client.call(&init, 4).await.producer_id > id);
     node.stop().await;
 }
@@ -63,7 +63,7 @@ async fn a_deleted_topic_stays_deleted() {
     assert_eq!(gone.error_code, ErrorCode::UnknownTopicOrPartition.code());
 
     client.create_topic("t", 1, &[]).await;
-    assert_eq!(client.list_offset("t", 0, -1).await, 0, "the new topic has nothing of the old one");
+    assert_eq!(client.list_offset("t", 0, -1).await, 0, "the new topic is empty");
 
     let node = node.restart(&[]).await;
     let mut client = node.client().await;

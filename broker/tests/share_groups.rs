@@ -70,7 +70,8 @@ impl Member {
         while began.elapsed() < TEST_TIMEOUT {
             let response = client.call(&request, 1).await;
             if has_succeeded(response.error_code)
-                && let Some(topic) = response.assignment.and_then(|mut it| it.topic_partitions.pop())
+                && let Some(topic) =
+                    response.assignment.and_then(|mut assignment| assignment.topic_partitions.pop())
             {
                 return Self { client, id, topic_id: topic.topic_id, epoch: 0 };
             }
@@ -110,21 +111,22 @@ impl Member {
     /// Returns the acquired ranges with their delivery counts. Unless `waits` is set, it times out quickly.
     async fn fetch(&mut self, acknowledged: &[(i64, i64, i8)], waits: bool) -> Vec<(i64, i64, i16)> {
         let response = self.ask(acknowledged, if waits { 60_000 } else { 300 }).await;
-        let rows = || response.responses.iter().flat_map(|it| &it.partitions);
+        let rows = || response.responses.iter().flat_map(|topic| &topic.partitions);
         assert!(
-            response.error_code == 0 && rows().all(|it| it.error_code == 0 && it.acknowledge_error_code == 0),
+            response.error_code == 0
+                && rows().all(|row| row.error_code == 0 && row.acknowledge_error_code == 0),
             "{response:?}"
         );
 
         rows()
-            .flat_map(|it| &it.acquired_records)
-            .map(|it| (it.first_offset, it.last_offset, it.delivery_count))
+            .flat_map(|row| &row.acquired_records)
+            .map(|range| (range.first_offset, range.last_offset, range.delivery_count))
             .collect()
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_connection_wakes_another_member_with_its_records() {
+async fn a_lost_connection_releases_its_records_to_a_waiting_member() {
     let node = node(&[], &[EARLIEST]).await;
     let mut first = Member::join(&node, "first").await;
     let mut second = Member::join(&node, "second").await;
@@ -132,13 +134,13 @@ async fn a_lost_connection_wakes_another_member_with_its_records() {
     assert_eq!(second.fetch(&[], false).await, []);
 
     let began = Instant::now();
-    let dies = async { drop(first.fetch(&[(0, 0, ACCEPT)], false).await) };
-    let waits = tokio::spawn(async move { second.fetch(&[], true).await });
-    dies.await;
+    let last_fetch = async { drop(first.fetch(&[(0, 0, ACCEPT)], false).await) };
+    let waiting = tokio::spawn(async move { second.fetch(&[], true).await });
+    last_fetch.await;
     drop(first);
 
-    assert_eq!(waits.await.unwrap(), [(1, 2, 2)]);
-    assert!(began.elapsed() < Duration::from_secs(25), "it has waited for the lock");
+    assert_eq!(waiting.await.unwrap(), [(1, 2, 2)]);
+    assert!(began.elapsed() < Duration::from_secs(25), "the fetch waited for the lock to expire");
     node.stop().await;
 }
 
@@ -162,8 +164,8 @@ async fn a_recreated_group_does_not_inherit_the_position_of_an_abandoned_session
     let acquired = loop {
         assert!(began.elapsed() < TEST_TIMEOUT, "the new group has skipped the records");
         let response = new.ask(&[], 300).await;
-        let mut rows = response.responses.into_iter().flat_map(|it| it.partitions);
-        if let Some(range) = rows.find_map(|mut it| it.acquired_records.pop()) {
+        let mut rows = response.responses.into_iter().flat_map(|topic| topic.partitions);
+        if let Some(range) = rows.find_map(|mut row| row.acquired_records.pop()) {
             break (range.first_offset, range.last_offset, range.delivery_count);
         }
     };
@@ -172,7 +174,7 @@ async fn a_recreated_group_does_not_inherit_the_position_of_an_abandoned_session
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_waiting_member_gets_records_whose_lock_ends() {
+async fn a_waiting_member_gets_records_whose_lock_expires() {
     let lock = [
         ("group.share.min.record.lock.duration.ms", "1000"),
         ("group.share.record.lock.duration.ms", "1000"),
@@ -186,7 +188,7 @@ async fn a_waiting_member_gets_records_whose_lock_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_that_began_at_the_end_misses_nothing_over_a_restart() {
+async fn a_group_that_started_at_the_latest_offset_misses_nothing_after_a_restart() {
     let node = node(&[], &[]).await;
     let mut member = Member::join(&node, "m").await;
     let mut producer = node.client().await;
@@ -202,7 +204,7 @@ async fn a_group_that_began_at_the_end_misses_nothing_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_has_at_most_the_configured_sessions() {
+async fn the_number_of_share_sessions_is_limited() {
     let node =
         node(&[("group.share.max.share.sessions", "1"), ("group.share.max.size", "1")], &[EARLIEST]).await;
     let mut first = Member::join(&node, "first").await;
@@ -226,7 +228,7 @@ async fn a_broker_has_at_most_the_configured_sessions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dead_letters_go_where_and_as_configured() {
+async fn rejected_records_are_copied_to_the_configured_dlq_topic() {
     let settings = [
         ("errors.deadletterqueue.auto.create.topics.enable", "true"),
         ("errors.deadletterqueue.topic.name.prefix", "dead-"),
@@ -246,16 +248,16 @@ async fn dead_letters_go_where_and_as_configured() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
-    let letters = member.client.fetch("dead-t", 0, 0).await;
-    assert_eq!(values(&letters), [(0, "b".to_owned()), (1, "c".to_owned())]);
-    let batch = batches(letters.records.unwrap().as_bytes().unwrap()).next().unwrap().unwrap();
+    let dlq_data = member.client.fetch("dead-t", 0, 0).await;
+    assert_eq!(values(&dlq_data), [(0, "b".to_owned()), (1, "c".to_owned())]);
+    let batch = batches(dlq_data.records.unwrap().as_bytes().unwrap()).next().unwrap().unwrap();
     let headers = batch.records().unwrap().next().unwrap().unwrap().headers;
     assert!(headers.contains(&("__dlq.errors.offset".into(), Some("1".into()))), "{headers:?}");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_lag_leaves_out_finished_records_and_outlasts_the_members() {
+async fn the_lag_excludes_finished_records_and_is_reported_without_members() {
     let node = node(&[], &[EARLIEST]).await;
     let mut member = Member::join(&node, "only").await;
     member.fetch(&[], true).await;
@@ -268,7 +270,7 @@ async fn the_lag_leaves_out_finished_records_and_outlasts_the_members() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn states_are_compressed_as_configured() {
+async fn the_share_state_topic_is_compressed_as_configured() {
     let settings = [
         ("share.coordinator.state.topic.compression.codec", "4"),
         ("share.coordinator.state.topic.num.partitions", "1"),
@@ -295,7 +297,7 @@ async fn a_drained_partition_is_skipped_until_it_has_records_or_is_deleted() {
     let began = Instant::now();
     let mut held = (0, 2, ACCEPT);
     for offset in 3..6 {
-        assert!(!is_skipped(), "a lock may end");
+        assert!(!is_skipped(), "a lock may still expire");
         assert_eq!(member.fetch(&[held], false).await, []);
         assert_eq!(member.fetch(&[], false).await, []);
         assert!(is_skipped());

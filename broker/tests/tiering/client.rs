@@ -76,7 +76,7 @@ impl Client {
     pub(super) async fn fetch_rows(&mut self, request: &FetchRequest) -> Vec<PartitionData> {
         let response = self.call(request, 12).await;
         assert_eq!(response.error_code, 0);
-        response.responses.into_iter().flat_map(|it| it.partitions).collect()
+        response.responses.into_iter().flat_map(|topic| topic.partitions).collect()
     }
 
     /// Repeats a fetch of one partition while the metadata or the records are loading.

@@ -28,7 +28,7 @@ async fn fill(client: &mut Client, partitions: i32) {
 /// Fetches once from these partitions and offsets, and advances them. Returns the bytes of the values.
 async fn poll(client: &mut Client, positions: &mut [(i32, i64)]) -> usize {
     let mut request = fetch_many(positions.iter().map(|&(partition, offset)| ("t", partition, offset)));
-    request.topics.iter_mut().for_each(|it| it.partitions[0].partition_max_bytes = 250_000);
+    request.topics.iter_mut().for_each(|topic| topic.partitions[0].partition_max_bytes = 250_000);
 
     let mut bytes = 0;
     for (row, (partition, next)) in client.fetch_rows(&request).await.iter().zip(positions) {
@@ -61,7 +61,7 @@ async fn slow_and_fast_consumers_of_64_partitions_download_what_they_consume() {
             let previous = positions.clone();
             consumed += poll(&mut client, &mut positions).await;
             if moves_to_end {
-                positions.sort_by_key(|it| !previous.contains(it));
+                positions.sort_by_key(|position| !previous.contains(position));
             } else {
                 positions.rotate_left(1);
             }

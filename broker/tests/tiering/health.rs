@@ -130,7 +130,7 @@ async fn a_follower_that_frees_no_disk_is_reported() {
         until_eq(metric, Some(bytes), async || scrape_node(node).await.remove(metric)).await;
     }
     let is_reported =
-        || store_report(&pair.broker).warning.is_some_and(|it| it.contains("t-0 frees no disk"));
+        || store_report(&pair.broker).warning.is_some_and(|warning| warning.contains("t-0 frees no disk"));
     until("the follower is reported", is_reported).await;
 
     client.delete_topic("t").await;

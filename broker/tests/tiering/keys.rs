@@ -181,7 +181,7 @@ async fn prefixed_settings_apply_and_stay_hidden() {
         ("catalog.password", "a-secret-value"),
     ]);
     let (node, mut client) = start_filled(&settings, 2).await;
-    assert_eq!([&unused, &store].map(|it| it.objects("t").len()), [0, 3]);
+    assert_eq!([&unused, &store].map(|directory| directory.objects("t").len()), [0, 3]);
     assert_eq!(
         node.node.broker().image().topics.by_name("__remote_log_metadata").unwrap().partitions.len(),
         2

@@ -89,7 +89,7 @@ async fn damaged_and_missing_objects_are_errors_until_they_are_restored() {
     let store = Directory::new();
     let (node, mut client) = start_filled(&store.settings(&[("remote.fetch.max.wait.ms", "50")]), 3).await;
 
-    let logs = store.objects("t").into_iter().filter(|it| it.extension().unwrap() == "log");
+    let logs = store.objects("t").into_iter().filter(|object| object.extension().unwrap() == "log");
     let logs: Vec<_> = logs.map(|path| (std::fs::read(&path).unwrap(), path)).collect();
     let mut damaged = logs[0].0.clone();
     damaged[100] ^= 1;

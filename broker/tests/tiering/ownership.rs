@@ -38,7 +38,8 @@ async fn a_takeover_replaces_the_named_claim() {
     let store = Directory::new();
     let dir = start_filled(&store.settings(&[]), 2).await.0.stop().await;
     let claims = files_in(&Path::new(&store.root).join("ottla-claims"), "");
-    let newest: u64 = claims.iter().filter_map(|it| it.file_name()?.to_str()?.parse().ok()).max().unwrap();
+    let newest: u64 =
+        claims.iter().filter_map(|claim| claim.file_name()?.to_str()?.parse().ok()).max().unwrap();
     let newest = newest.to_string();
     let takeover = [("ottla.remote.takeover", &*newest)];
     let (second, mut client) = start_second(&store).await;

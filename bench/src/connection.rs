@@ -1,5 +1,5 @@
-//! A connection that speaks Kafka's protocol directly, for what a client library would not do, such as
-//! sending requests without reading the answers.
+//! A raw Kafka protocol connection, for behavior that client libraries do not offer, such as sending requests
+//! without reading the responses.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -18,16 +18,15 @@ use crate::client::Target;
 
 /// How long a read from or a write to the socket may block.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
-/// The longest answer that is accepted, in bytes.
 const LONGEST_ANSWER: usize = 64 << 20;
 
-/// One connection; answers come in the order of the requests.
+/// A blocking connection. Responses arrive in request order.
 #[derive(Debug)]
 pub struct Connection {
     socket: TcpStream,
     client_id: Str,
     tls: Option<Box<ClientConnection>>,
-    /// What is read of a file to be encrypted.
+    /// Buffers file contents before encryption.
     plain: Vec<u8>,
 }
 
@@ -36,7 +35,7 @@ impl Connection {
     ///
     /// # Errors
     ///
-    /// Where nobody listens.
+    /// Fails if the address is not reachable.
     pub fn open(address: SocketAddr, client_id: &str) -> anyhow::Result<Self> {
         Self::open_within(address, client_id, REQUEST_TIMEOUT)
     }
@@ -63,11 +62,11 @@ impl Connection {
         Ok(Self { socket, client_id: Str::from(client_id), tls: None, plain: Vec::new() })
     }
 
-    /// Speaks TLS from the first request on, if there are `settings`.
+    /// Enables TLS if `settings` is given. Call this before the first request.
     ///
     /// # Errors
     ///
-    /// They cannot be used.
+    /// Fails if the settings are invalid.
     pub fn encrypted(mut self, settings: Option<&Arc<ClientConfig>>) -> anyhow::Result<Self> {
         if let Some(settings) = settings {
             let host = self.socket.peer_addr()?.ip().into();
@@ -83,7 +82,7 @@ impl Connection {
         }
     }
 
-    /// Encodes a request, with its length before it.
+    /// Encodes a request with its length prefix.
     ///
     /// # Errors
     ///
@@ -100,7 +99,7 @@ impl Connection {
     ///
     /// # Errors
     ///
-    /// The connection is gone, or takes nothing for two minutes.
+    /// Fails if the connection is closed or the write times out.
     pub fn send(&mut self, frame: &[u8]) -> anyhow::Result<()> {
         match &mut self.tls {
             Some(tls) => Stream::new(&mut **tls, &mut self.socket).write_all(frame).context("send"),
@@ -108,18 +107,19 @@ impl Connection {
         }
     }
 
-    /// Sends `len` bytes of a file from `position` on. The kernel does not copy them, so they must not change
-    /// until the answer has come.
+    /// Sends `len` bytes of a file, starting at `position`. The send is zero-copy, so the bytes must not
+    /// change until the response arrives.
     ///
     /// # Errors
     ///
-    /// As [`Connection::send`]; or the file is shorter.
+    /// Fails like [`Connection::send`], or if the file is too short.
     pub fn send_file(&mut self, file: &File, mut position: u64, len: usize) -> anyhow::Result<()> {
         if let Some(tls) = &mut self.tls {
             self.plain.resize(len, 0);
             file.read_exact_at(&mut self.plain, position)?;
             return Stream::new(&mut **tls, &mut self.socket).write_all(&self.plain).context("send");
         }
+
         let end = position + len as u64;
         while position < end {
             let left = usize::try_from(end - position)?;
@@ -129,28 +129,30 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits for the next answer.
+    /// Waits for the next response.
     ///
     /// # Errors
     ///
-    /// The connection is gone, no answer comes within two minutes, or it cannot be decoded.
+    /// Fails if the connection is closed, the read times out, or the response cannot be decoded.
     pub fn receive<R: Request>(&mut self, version: i16) -> anyhow::Result<R::Response> {
         let mut length = [0; 4];
         self.read(&mut length).context("receive")?;
         let length = usize::try_from(i32::from_be_bytes(length))?;
         anyhow::ensure!(length <= LONGEST_ANSWER, "an answer of {length} bytes");
+
         let mut answer = vec![0; length];
         self.read(&mut answer).context("receive")?;
+
         let mut decoder = Decoder::new(Bytes::from(answer));
         ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(version))?;
         Ok(R::Response::decode(&mut decoder, version)?)
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     ///
     /// # Errors
     ///
-    /// As [`Connection::frame`], [`Connection::send`] and [`Connection::receive`].
+    /// See [`Connection::frame`], [`Connection::send`] and [`Connection::receive`].
     pub fn call<R: Request>(&mut self, request: &R, version: i16) -> anyhow::Result<R::Response> {
         let frame = self.frame(request, version)?;
         self.send(&frame)?;

@@ -1,9 +1,9 @@
-//! Two programs that test any Kafka from outside. `ottla-verify` writes a load and proves that nothing of it
-//! is lost. `ottla-bench` measures Apache Kafka and Ottla in turn.
+//! Two black-box tools for any Kafka cluster. `ottla-verify` produces records and verifies that none is lost.
+//! `ottla-bench` benchmarks Apache Kafka and Ottla in alternating runs.
 //!
-//! The client is librdkafka, which shares no code with Ottla; only where a load does what no library would,
-//! [`connection`] takes its place. [`judge`], [`record`], [`schedule`] and [`series`] are pure; the rest does
-//! the input and output around them.
+//! The client is librdkafka, which shares no code with Ottla. Workloads that a client library cannot generate
+//! use [`connection`] instead. The log checker, [`record`], [`schedule`] and [`series`] are pure, and the
+//! other modules do the I/O.
 
 pub mod cgroup;
 pub mod client;

@@ -1,6 +1,5 @@
-//! The loads of the benchmark, each in a process of its own. `pour` writes with librdkafka, at a set rate or
-//! as fast as the broker takes it. `flood` writes batches that were made beforehand. `drain` reads what was
-//! written.
+//! The load generators, each of which is a subcommand that runs in its own process. `pour` produces with
+//! librdkafka, at a fixed rate or unthrottled. `flood` produces prebuilt batches. `drain` consumes a topic.
 
 mod drain;
 pub mod flood;
@@ -16,7 +15,7 @@ pub use self::pour::pour;
 use crate::client::Target;
 use crate::series::{Percentiles, Row};
 
-/// Bytes of a megabyte, as disks and networks count it.
+/// Bytes per decimal megabyte.
 pub const MB: f64 = 1e6;
 
 /// One load.
@@ -57,7 +56,7 @@ pub struct Options {
     pub priority: Priority,
 }
 
-/// How far a load stands back.
+/// The CPU scheduling priority of a load generator.
 #[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
 pub enum Priority {
     /// Normal priority
@@ -70,7 +69,7 @@ pub enum Priority {
 }
 
 impl Priority {
-    /// Sets the priority of this thread and of those that it will start.
+    /// Applies the priority to this thread and to the threads that it spawns later.
     pub(crate) fn take(self) -> anyhow::Result<()> {
         match self {
             Self::Normal => {}
@@ -88,7 +87,7 @@ impl Priority {
 }
 
 impl Options {
-    /// Records a second; `None` without a rate.
+    /// Returns `None` if the rate is unlimited.
     fn records(&self) -> Option<f64> {
         (self.rate > 0.0).then(|| self.rate * MB / f64::from(self.size))
     }
@@ -99,17 +98,17 @@ impl Options {
 pub struct Outcome {
     /// Records acknowledged, or read.
     pub records: u64,
-    /// Their values' bytes.
+    /// The total size of their values.
     pub bytes: u64,
-    /// Records given up.
+    /// Records whose delivery failed.
     pub failed: u64,
-    /// MB/s after the ramp.
+    /// Throughput in MB/s, excluding the ramp-up.
     pub rate: f64,
     /// CPU-seconds of this process.
     pub cpu: f64,
-    /// The time from when a record was due to its acknowledgement. Zero for a load without a rate, and for
-    /// one that reads.
+    /// The time from a record's scheduled send to its acknowledgment. Zero for unthrottled producers and for
+    /// consumers.
     pub latency: Percentiles,
-    /// What happened in each second; only for loads that write at a rate.
+    /// Per-second statistics. Only fixed-rate producers have them.
     pub rows: Vec<Row>,
 }

@@ -1,4 +1,4 @@
-//! Charts as SVG: line charts, one panel below the other.
+//! Renders line charts as SVG, with the panels stacked vertically.
 
 use std::fmt::Write as _;
 
@@ -14,17 +14,17 @@ const COLOURS: [&str; 8] =
 /// One chart of a page.
 #[derive(Debug, Clone, Default)]
 pub struct Panel {
-    /// The text above it.
+    /// The heading above the chart.
     pub title: String,
     /// The name of the horizontal axis.
     pub x: String,
-    /// Whether the vertical axis is logarithmic; values of 0 and less are left out then.
+    /// Whether the vertical axis is logarithmic. If so, non-positive values are omitted.
     pub logarithmic: bool,
     /// Whether the horizontal axis is logarithmic. Its values must be positive, and each point gets a marker.
     pub logarithmic_x: bool,
     /// Whether points get markers instead of a connecting line.
     pub scatter: bool,
-    /// What it shows.
+    /// The data series.
     pub lines: Vec<Line>,
 }
 
@@ -37,7 +37,7 @@ pub struct Line {
     pub points: Vec<(f64, f64)>,
 }
 
-/// A page of panels.
+/// Renders the panels as one SVG document.
 #[must_use]
 pub fn page(title: &str, panels: &[Panel]) -> String {
     let height = 30.0 + PANEL * panels.len() as f64;
@@ -47,11 +47,13 @@ pub fn page(title: &str, panels: &[Panel]) -> String {
          <text x=\"{LEFT}\" y=\"20\" font-size=\"15\" font-weight=\"bold\">{}</text>\n",
         escape(title)
     );
+
     for (index, panel) in panels.iter().enumerate() {
         let _ = writeln!(svg, "<g transform=\"translate(0 {})\">", 30.0 + PANEL * index as f64);
         panel.draw(&mut svg);
         svg.push_str("</g>\n");
     }
+
     svg.push_str("</svg>\n");
     svg
 }
@@ -62,6 +64,7 @@ impl Panel {
         let _ =
             writeln!(svg, "<text x=\"{LEFT}\" y=\"24\" font-weight=\"bold\">{}</text>", escape(&self.title));
         frame.axes(&self.x, svg);
+
         for (index, (line, colour)) in self.lines.iter().zip(COLOURS.iter().cycle()).enumerate() {
             frame.line(line, colour, self.scatter, svg);
             let x = WIDTH - RIGHT + 12.0;
@@ -78,7 +81,7 @@ impl Panel {
     }
 }
 
-/// Maps values to places in a panel.
+/// Maps data values to coordinates in a panel.
 struct Frame {
     logarithmic: bool,
     logarithmic_x: bool,
@@ -101,6 +104,7 @@ impl Frame {
         if !(left.is_finite() && least.is_finite()) {
             (left, right, least, most) = (0.0, 1.0, 1.0, 1.0);
         }
+
         let y = if panel.logarithmic {
             (least.log10().floor(), most.log10().ceil().max(least.log10().floor() + 1.0))
         } else {
@@ -109,6 +113,7 @@ impl Frame {
         if panel.logarithmic_x {
             (left, right) = (left.floor(), right.ceil());
         }
+
         Self {
             logarithmic: panel.logarithmic,
             logarithmic_x: panel.logarithmic_x,
@@ -138,6 +143,7 @@ impl Frame {
                 y + 4.0
             );
         }
+
         let between = if self.logarithmic_x { 1.0 } else { step((self.x.1 - self.x.0) / 8.0) };
         let mut value = (self.x.0 / between).ceil() * between;
         while value <= self.x.1 {
@@ -150,6 +156,7 @@ impl Frame {
             );
             value += between;
         }
+
         let _ = writeln!(
             svg,
             "<text x=\"{}\" y=\"{}\">{}</text>",
@@ -187,6 +194,7 @@ impl Frame {
                 let _ = writeln!(svg, "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" fill=\"{colour}\"/>");
             }
         }
+
         if scatter {
             return;
         }
@@ -199,7 +207,7 @@ impl Frame {
     }
 }
 
-/// The least number that is 1, 2 or 5 times a power of ten and not less than `atleast`.
+/// Rounds `minimum` up to 1, 2 or 5 times a power of ten.
 fn step(atleast: f64) -> f64 {
     let power = 10f64.powf(atleast.max(1e-9).log10().floor());
     [1.0, 2.0, 5.0, 10.0]

@@ -3,19 +3,19 @@
 //!
 //! Big endian: magic (4 bytes), run (8), producer (4), number (8), padding.
 
-/// What every value starts with.
+/// The prefix of every value.
 const MAGIC: [u8; 4] = *b"otV1";
-/// Bytes before the padding; the least size of a value.
+/// The length of the header, which is also the minimum value size.
 pub const HEADER: usize = 24;
 
-/// Names a record. Numbers count from 0 for each producer, over all partitions.
+/// Identifies a record. Each producer numbers its records from 0, across all partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RecordId {
-    /// The load that wrote it.
+    /// The ID of the run that wrote the record.
     pub run: u64,
-    /// Which of its producers.
+    /// The producer's index within the run.
     pub producer: u32,
-    /// Which of that producer's records.
+    /// The record's sequence number within the producer.
     pub number: u64,
 }
 
@@ -26,6 +26,7 @@ pub fn write(id: RecordId, size: usize, value: &mut Vec<u8>) {
     value.extend_from_slice(&id.run.to_be_bytes());
     value.extend_from_slice(&id.producer.to_be_bytes());
     value.extend_from_slice(&id.number.to_be_bytes());
+
     let mut random = Random::of(id);
     while value.len() < size {
         let word = random.next().to_be_bytes();
@@ -34,8 +35,8 @@ pub fn write(id: RecordId, size: usize, value: &mut Vec<u8>) {
     }
 }
 
-/// Reads which record a value is of, and whether its padding is intact. `None` where no load of ours wrote
-/// it.
+/// Parses a value's ID and checks whether its padding is intact. Returns `None` if the value has another
+/// format.
 #[must_use]
 pub fn read(value: &[u8]) -> Option<(RecordId, bool)> {
     let rest = value.strip_prefix(&MAGIC)?;
@@ -47,17 +48,18 @@ pub fn read(value: &[u8]) -> Option<(RecordId, bool)> {
         producer: u32::from_be_bytes(*producer),
         number: u64::from_be_bytes(*number),
     };
+
     let mut random = Random::of(id);
     let whole = padding.chunks(8).all(|chunk| random.next().to_be_bytes().starts_with(chunk));
     Some((id, whole))
 }
 
-/// `SplitMix64`: a stream of numbers that its seed determines, on every machine.
+/// `SplitMix64`, a PRNG that produces the same sequence for a seed on every platform.
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// The stream of a seed.
+    /// Creates a generator from a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed)
@@ -78,7 +80,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number from 0 to `bound` − 1 (0 where `bound` is 0).
+    /// Returns a number in `0..bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u32) -> u32 {
         let product = (self.next() >> 32) * u64::from(bound);
         u32::try_from(product >> 32).unwrap_or(0)
@@ -105,6 +107,7 @@ mod tests {
     fn one_changed_byte_is_seen() {
         let mut value = Vec::new();
         write(ID, 100, &mut value);
+
         for at in HEADER..100 {
             let mut damaged = value.clone();
             damaged[at] ^= 1;
@@ -126,6 +129,7 @@ mod tests {
         for _ in 0..1000 {
             seen[usize::try_from(random.below(5)).unwrap()] += 1;
         }
+
         assert!(seen.iter().all(|count| (120..280).contains(count)), "{seen:?}");
         assert_eq!(random.below(0), 0);
     }

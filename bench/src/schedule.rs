@@ -1,8 +1,8 @@
-//! An open loop: each record has a time at which it is due, whatever became of those before it.
+//! An open-loop schedule: each record has a fixed send time, regardless of how earlier records fared.
 //!
-//! Records fall due in bursts, one a millisecond: a generator that shares two cores with the broker cannot
-//! wake for each of 40,000 a second. Latency counts from the time at which a record was due, so it includes
-//! what a generator or a broker that stalls holds up.
+//! Records are scheduled in one burst per millisecond, because a generator that shares two cores with the
+//! broker cannot wake up 40,000 times per second. Latency is measured from the scheduled time, so it includes
+//! delays caused by a stalled generator or broker.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ const TICK: u64 = 1_000_000;
 /// A steady rate of records.
 #[derive(Debug, Clone, Copy)]
 pub struct Schedule {
-    /// Nanoseconds from one record to the next, in 1/1024 so that fast rates stay exact.
+    /// The time between records in units of 1/1024 ns, which keeps high rates accurate.
     interval: u64,
 }
 
 impl Schedule {
-    /// `rate` in records a second, more than 0.
+    /// `rate` is in records per second, and must be positive.
     #[must_use]
     pub fn new(rate: f64) -> Self {
         let nanoseconds =
@@ -33,7 +33,7 @@ impl Schedule {
         exact - exact % TICK
     }
 
-    /// How many records fall due within a duration.
+    /// The number of records scheduled within `duration`.
     #[must_use]
     pub fn within(&self, duration: Duration) -> u64 {
         u64::try_from(duration.as_nanos() * 1024 / u128::from(self.interval)).unwrap_or(u64::MAX)

@@ -48,6 +48,7 @@ pub(super) fn metadata(node: &Node, request: MetadataRequest) -> MetadataRespons
         partitions: (0..node.options.partitions).map(partition).collect(),
         ..Default::default()
     });
+
     MetadataResponse {
         brokers: ids.iter().map(broker).collect(),
         topics: topics.collect(),

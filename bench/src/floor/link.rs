@@ -34,6 +34,7 @@ impl Tls {
         let key = PrivateKeyDer::from_pem_file(keystore)?;
         let mut roots = RootCertStore::empty();
         roots.add(certificate.clone())?;
+
         let server = ServerConfig::builder()
             .with_client_cert_verifier(WebPkiClientVerifier::builder(Arc::new(roots.clone())).build()?)
             .with_single_cert(vec![certificate.clone()], key.clone_key())?;
@@ -104,6 +105,7 @@ impl Link {
             while self.tls.wants_read() {
                 self.decrypt()?;
             }
+
             let mut reader = self.tls.reader();
             let plain = reader.fill_buf()?;
             let wanted = plain.get(..length - self.frame.len()).unwrap_or(plain);

@@ -38,6 +38,7 @@ pub(super) fn serve(node: &Node, socket: TcpStream) -> anyhow::Result<()> {
         copies: node.options.copies.iter().map(peer).collect(),
         reader: node.options.reader.as_ref().map(peer),
     };
+
     let mut group = 0;
     while let Some(frame) = session.client.receive()? {
         session.handle(&frame)?;
@@ -48,6 +49,7 @@ pub(super) fn serve(node: &Node, socket: TcpStream) -> anyhow::Result<()> {
             group = 0;
         }
     }
+
     session.reader.iter_mut().try_for_each(Peer::wait)
 }
 
@@ -57,6 +59,7 @@ impl Session<'_> {
         let key = ApiKey::try_from(header.request_api_key)?;
         let version = header.request_api_version;
         let id = header.correlation_id;
+
         let response = match key {
             ApiKey::Produce => {
                 let request = ProduceRequest::decode(&mut body, version)?;
@@ -70,6 +73,7 @@ impl Session<'_> {
             ApiKey::InitProducerId => encode_response(&canned::producer_id(), key, version, id),
             _ => bail!("{} is not supported", key.name()),
         }?;
+
         self.client.queue(&response.into_bytes().context("the response is not in memory")?)
     }
 
@@ -77,6 +81,7 @@ impl Session<'_> {
         // Deciding by one partition means that only one node forwards a request, so it cannot circulate.
         let first = request.topic_data.first().and_then(|topic| topic.partition_data.first());
         let is_leader = first.and_then(|it| self.node.leader(it.index)) == Some(self.node.options.port);
+
         let mut responses = Vec::new();
         for topic in request.topic_data {
             let mut partition_responses = Vec::new();
@@ -95,6 +100,7 @@ impl Session<'_> {
                 ..Default::default()
             });
         }
+
         if is_leader {
             self.copies
                 .iter_mut()
@@ -108,6 +114,7 @@ impl Session<'_> {
         self.copies.iter_mut().try_for_each(Peer::send)?;
         self.copies.iter_mut().try_for_each(Peer::wait)?;
         self.client.flush()?;
+
         if let Some(reader) = &mut self.reader {
             // The response to the previous push takes the place of a consumer's next Fetch request.
             reader.wait()?;

@@ -39,11 +39,13 @@ impl Store {
     pub fn append(&self, partition: i32, batches: &[u8]) -> anyhow::Result<()> {
         let log = usize::try_from(partition).ok().and_then(|index| self.logs.get(index));
         let log = &mut *log.with_context(|| format!("partition {partition} does not exist"))?.lock();
+
         let size = log.end - log.starts.back().unwrap_or(&0);
         if size > 0 && size + batches.len() as u64 > self.segment_bytes {
             log.active = self.create_segment(partition, log.end)?;
             log.starts.push_back(log.end);
         }
+
         log.active.write_all(batches)?;
         log.end += batches.len() as u64;
         Ok(())

@@ -27,6 +27,7 @@ impl Fixture {
         let mut listeners = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         listeners.sort_by_key(|it| it.local_addr().unwrap());
         let ports = listeners.each_ref().map(|it| it.local_addr().unwrap().port());
+
         for (index, listener) in listeners.into_iter().enumerate() {
             let options = Options {
                 port: ports[index],
@@ -41,6 +42,7 @@ impl Fixture {
             let node = Arc::new(Node::new(options).unwrap());
             std::thread::spawn(move || node.serve(&listener));
         }
+
         Self { leader: identity.target(format!("127.0.0.1:{}", ports[0])), scratch }
     }
 
@@ -71,8 +73,10 @@ fn batch() -> Vec<u8> {
 fn acknowledged_batches_are_on_every_node_and_reach_the_reader() {
     let fixture = Fixture::start("copies", [1; 4]);
     let expected = batch().repeat(7);
+
     fixture.produce(&batch(), 7).unwrap();
     assert!((0..3).all(|node| fixture.stored(node) == expected));
+
     let deadline = Instant::now() + Duration::from_secs(60);
     while fixture.stored(3) != expected {
         assert!(Instant::now() < deadline, "the reader has {} bytes", fixture.stored(3).len());

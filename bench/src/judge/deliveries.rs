@@ -1,27 +1,27 @@
-//! What one consumer group was given, in 4 bytes an offset.
+//! Tracks the records delivered to one consumer group, using 4 bytes per offset.
 
 use super::GroupCounts;
 use crate::record::RecordId;
 
-/// Offsets further than this beyond the highest one known are not kept, so that a broker that names absurd
-/// offsets cannot take all our memory. They count as vanished.
+/// Offsets more than this far past the highest known offset are not stored, so that bogus offsets from a
+/// broker cannot exhaust memory. They count as vanished.
 const LEAP: usize = 1 << 26;
 
-/// What one group was given, by partition and offset.
+/// The records delivered to one group, by partition and offset.
 #[derive(Debug)]
 pub struct Deliveries {
     run: u64,
-    /// The first offset of the load and what was given from there on, by partition.
+    /// For each partition: the run's first offset, and the deliveries starting at that offset.
     partitions: Vec<(i64, Vec<Fingerprint>)>,
     counts: GroupCounts,
     matched: u64,
 }
 
-/// A fingerprint of the record given at an offset; 0 where none was.
+/// A hash of the record delivered at an offset, or 0 if none was delivered.
 type Fingerprint = u32;
 
 impl Deliveries {
-    /// `bases`: the end of each partition before the load began.
+    /// `bases` has each partition's end offset before the run started.
     #[must_use]
     pub fn new(group: String, run: u64, bases: &[i64]) -> Self {
         Self {
@@ -32,16 +32,18 @@ impl Deliveries {
         }
     }
 
-    /// Notes that a consumer of the group was given a record. Returns whether the offset is new to the group.
+    /// Records a delivery to a member of the group. Returns whether the offset is new to the group.
     pub fn given(&mut self, partition: i32, offset: i64, id: RecordId) -> bool {
         if id.run != self.run {
             return false;
         }
+
         let fingerprint = fingerprint(id);
         let Some(slot) = self.slot(partition, offset) else {
             self.counts.delivered += 1; // never matched: vanished
             return true;
         };
+
         let before = std::mem::replace(slot, fingerprint);
         if before == 0 {
             self.counts.delivered += 1;
@@ -52,14 +54,14 @@ impl Deliveries {
         before == 0
     }
 
-    /// Distinct offsets given so far.
+    /// The number of distinct offsets delivered so far.
     #[must_use]
     pub fn delivered(&self) -> u64 {
         self.counts.delivered
     }
 
-    /// Compares what the group was given at an offset with the record that the log has there; `None` is a
-    /// record that this load did not write.
+    /// Compares the delivery at an offset with the record in the log. `id` is `None` if this run did not
+    /// write that record.
     pub(super) fn found(&mut self, partition: i32, offset: i64, id: Option<RecordId>) {
         let given = self.slot(partition, offset).map_or(0, |slot| *slot);
         match (given, id.map(fingerprint)) {
@@ -83,6 +85,7 @@ impl Deliveries {
         if at > given.len() + LEAP {
             return None;
         }
+
         if at >= given.len() {
             given.resize(at + 1, 0);
         }

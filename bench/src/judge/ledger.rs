@@ -1,13 +1,13 @@
-//! What one producer sent, and what became of it. 16 bytes a record.
+//! Tracks the records that one producer sent and their outcomes, using 16 bytes per record.
 
-/// What the client was told of a record.
+/// A record's status according to the client's delivery report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// Nothing yet.
+    /// No delivery report yet.
     Pending,
-    /// Acknowledged, at this offset where the broker named one.
+    /// Acknowledged, with the offset if the broker returned one.
     Acked(Option<i64>),
-    /// The client gave it up.
+    /// The client reported a delivery failure.
     Failed,
 }
 
@@ -25,7 +25,7 @@ const PENDING: i64 = -2;
 const FAILED: i64 = -3;
 
 impl Entry {
-    /// What the client was told.
+    /// The record's send status.
     #[must_use]
     pub fn fate(&self) -> Fate {
         match self.offset {
@@ -35,19 +35,19 @@ impl Entry {
         }
     }
 
-    /// Where it was sent.
+    /// The partition that the record was sent to.
     #[must_use]
     pub fn partition(&self) -> i32 {
         self.partition
     }
 
-    /// Whether the log has it.
+    /// Whether the record was found in the log.
     #[must_use]
     pub fn is_found(&self) -> bool {
         self.found
     }
 
-    /// Notes that the log has the record. Returns whether that was known.
+    /// Marks the record as found in the log. Returns whether it was already marked.
     pub(super) fn mark_found(&mut self) -> bool {
         std::mem::replace(&mut self.found, true)
     }
@@ -61,31 +61,31 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// The ledger of a producer that has sent nothing yet.
+    /// Creates an empty ledger.
     #[must_use]
     pub fn new(producer: u32) -> Self {
         Self { producer, entries: Vec::new() }
     }
 
-    /// The producer whose ledger it is.
+    /// The producer's index.
     #[must_use]
     pub fn producer(&self) -> u32 {
         self.producer
     }
 
-    /// Notes that the record with the next number is about to be sent.
+    /// Adds a pending entry for the next record number. Call this before sending the record.
     pub fn sent(&mut self, partition: i32) {
         self.entries.push(Entry { offset: PENDING, partition, found: false });
     }
 
-    /// Notes that the broker acknowledged a record. A negative offset means that it named none.
+    /// Marks a record as acknowledged. A negative offset means that the broker returned none.
     pub fn acked(&mut self, number: u64, offset: i64) {
         if let Some(entry) = self.get_mut(number) {
             entry.offset = offset.max(UNNAMED);
         }
     }
 
-    /// Notes that the client gave a record up.
+    /// Marks a record as failed.
     pub fn failed(&mut self, number: u64) {
         if let Some(entry) = self.get_mut(number) {
             entry.offset = FAILED;

@@ -1,17 +1,20 @@
-//! Judges a load by what the log holds. Pure: it takes what was sent, what was acknowledged and what groups
-//! were given, and then the log in order of offsets. It answers with a [`Verdict`].
+//! Checks a log against the sends, acknowledgments and deliveries of a run, without doing I/O. The caller
+//! passes in the log's records in offset order, and gets a [`Verdict`].
 //!
-//! - *lost*: acknowledged, and not in the log.
-//! - *duplicated*: one record number at a second offset.
-//! - *reordered*: a lower number after a higher one of the same producer, in one partition.
-//! - *misplaced*: acknowledged at another offset than it lies at, or found in a partition that it was not
-//!   sent to.
-//! - *corrupt*: ours by its header, but never sent, or its padding is not what was written.
+//! Violations in the log:
+//! - *lost*: acknowledged, but not in the log.
+//! - *duplicated*: the same record number at a second offset.
+//! - *reordered*: within a partition, a lower number after a higher one from the same producer.
+//! - *misplaced*: stored at a different offset than acknowledged, or in a partition that it was not sent to.
+//! - *corrupt*: has this run's header, but was never sent or has damaged padding.
 //!
-//! A record that was not acknowledged may be in the log once, or not at all. For each group: *missed* (in the
-//! log, never given), *vanished* (given, and not in the log), *changed* (given another record at that
-//! offset). Consumer groups deliver at least once, so an offset that is given again is counted, but is no
-//! fault.
+//! Violations per consumer group:
+//! - *missed*: in the log, but never delivered.
+//! - *vanished*: delivered, but not in the log.
+//! - *changed*: a different record was delivered at that offset.
+//!
+//! An unacknowledged record may be in the log at most once. Consumer groups deliver at least once, so
+//! redeliveries are counted but are not violations.
 
 mod deliveries;
 mod ledger;
@@ -26,23 +29,23 @@ pub use self::deliveries::Deliveries;
 pub use self::ledger::{Fate, Ledger};
 use crate::record::RecordId;
 
-/// How many faults are named; all are counted.
+/// Further violations are counted, but not described.
 const NAMED: usize = 20;
 
-/// One record of the log, as the reader found it.
+/// A record read from the log.
 #[derive(Debug, Clone, Copy)]
 pub struct LogRecord {
     /// Its partition.
     pub partition: i32,
     /// Its offset.
     pub offset: i64,
-    /// Which record it is; `None` for a value that no load of ours wrote.
+    /// The record's ID, or `None` if the value is not in this tool's format.
     pub id: Option<RecordId>,
-    /// Whether the padding is as written.
+    /// Whether the padding is undamaged.
     pub whole: bool,
 }
 
-/// Compares the log with what was sent and what groups were given.
+/// Compares the log with the producers' ledgers and the groups' deliveries.
 #[derive(Debug)]
 pub struct Judge {
     run: u64,
@@ -54,67 +57,67 @@ pub struct Judge {
     faults: Vec<String>,
 }
 
-/// What the log alone shows.
+/// Record and violation counts for the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct LogCounts {
-    /// Records of this load in the log.
+    /// Records of this run in the log.
     pub in_log: u64,
-    /// Of those: never acknowledged.
+    /// Records of this run that are in the log but were never acknowledged.
     pub unacknowledged_in_log: u64,
-    /// Records of others.
+    /// Records that this run did not write.
     pub foreign: u64,
-    /// Acknowledged, not in the log.
+    /// Acknowledged records that are missing from the log.
     pub lost: u64,
-    /// Further offsets of records that the log has already.
+    /// Extra occurrences of a record in the log.
     pub duplicated: u64,
     /// A lower number after a higher one.
     pub reordered: u64,
-    /// Not where the acknowledgement said.
+    /// Records at an unexpected partition or offset.
     pub misplaced: u64,
-    /// Not what was sent.
+    /// Records that are damaged or were never sent.
     pub corrupt: u64,
 }
 
-/// What one group was given.
+/// Delivery and violation counts for one consumer group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct GroupCounts {
     /// The group's id.
     pub group: String,
-    /// Distinct offsets of this load that it was given.
+    /// Distinct offsets of this run that were delivered.
     pub delivered: u64,
-    /// Offsets given again.
+    /// Repeated deliveries of an offset.
     pub redelivered: u64,
-    /// In the log, never given.
+    /// In the log, but never delivered.
     pub missed: u64,
-    /// Given, not in the log.
+    /// Delivered, but not in the log.
     pub vanished: u64,
-    /// Given another record than the log has there.
+    /// Deliveries that differ from the log's record at that offset.
     pub changed: u64,
 }
 
-/// The judgement.
+/// The result of the check.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Verdict {
     /// Records handed to the client.
     pub sent: u64,
     /// Acknowledged by the broker.
     pub acked: u64,
-    /// Given up by the client, with an error.
+    /// Reported as failed by the client.
     pub failed: u64,
-    /// Neither acknowledged nor given up at the end.
+    /// Still pending at the end of the run.
     pub unresolved: u64,
-    /// What the log shows.
+    /// The counts for the log.
     #[serde(flatten)]
     pub log: LogCounts,
-    /// What groups were given.
+    /// The counts for each consumer group.
     pub groups: Vec<GroupCounts>,
-    /// The first faults, in words.
+    /// Descriptions of the first violations.
     pub faults: Vec<String>,
 }
 
 impl Verdict {
-    /// Whether the log and the groups are as promised. Records that failed are no fault of the log; a load of
-    /// which nothing was acknowledged proves nothing, and is not good.
+    /// Whether the check passed. Failed sends are not violations. A run without any acknowledged record
+    /// proves nothing, and does not pass.
     #[must_use]
     pub fn is_good(&self) -> bool {
         let log = &self.log;
@@ -126,7 +129,7 @@ impl Verdict {
 }
 
 impl Judge {
-    /// Takes what `run` sent, and what groups were given of it.
+    /// Creates a checker from the ledgers and deliveries of `run`.
     #[must_use]
     pub fn new(run: u64, ledgers: Vec<Ledger>, groups: Vec<Deliveries>) -> Self {
         Self {
@@ -139,7 +142,7 @@ impl Judge {
         }
     }
 
-    /// Takes the next record of a partition's log. The offsets of a partition must ascend.
+    /// Checks the next record of the log. Offsets must ascend within each partition.
     pub fn found(&mut self, found: LogRecord) {
         let ours = found.id.filter(|id| id.run == self.run);
         self.compare_groups(&found, ours);
@@ -147,6 +150,7 @@ impl Judge {
             self.counts.foreign += 1;
             return;
         };
+
         self.counts.in_log += 1;
         if !found.whole {
             self.counts.corrupt += 1;
@@ -155,7 +159,7 @@ impl Judge {
         self.compare_ledger(&found, id);
     }
 
-    /// The verdict, after the last record.
+    /// Finishes the check. Call this after the last record.
     #[must_use]
     pub fn verdict(mut self) -> Verdict {
         let mut verdict = Verdict::default();
@@ -177,6 +181,7 @@ impl Judge {
                 }
             }
         }
+
         for group in std::mem::take(&mut self.groups) {
             let counts = group.counts();
             if counts.missed + counts.vanished + counts.changed > 0 {
@@ -187,6 +192,7 @@ impl Judge {
             }
             verdict.groups.push(counts);
         }
+
         Verdict { log: self.counts, faults: self.faults, ..verdict }
     }
 
@@ -206,6 +212,7 @@ impl Judge {
             self.counts.duplicated += 1;
             return self.fault(format!("duplicated: {} is in the log already", at(found, id)));
         }
+
         let fate = record.fate();
         let partition = record.partition();
         match fate {
@@ -220,6 +227,7 @@ impl Judge {
             Fate::Acked(_) => {}
             Fate::Pending | Fate::Failed => self.counts.unacknowledged_in_log += 1,
         }
+
         self.compare_order(found, id);
     }
 
@@ -227,6 +235,7 @@ impl Judge {
         let highest = self.highest.entry((id.producer, found.partition)).or_insert(id.number);
         let before = *highest;
         *highest = before.max(id.number);
+
         if id.number < before {
             self.counts.reordered += 1;
             self.fault(format!("reordered: {} comes after number {before}", at(found, id)));

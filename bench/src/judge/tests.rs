@@ -1,4 +1,4 @@
-//! Each test puts one fault into a load by hand, which the judge must find.
+//! Each test injects one violation into a run, which the checker must detect.
 
 use super::*;
 
@@ -8,7 +8,7 @@ fn id(producer: u32, number: u64) -> RecordId {
     RecordId { run: RUN, producer, number }
 }
 
-/// Ten records of one producer, all acknowledged where they lie, and a group that was given all of them.
+/// Ten records from one producer, all acknowledged at their actual offsets and delivered to one group.
 struct Load {
     ledger: Ledger,
     group: Deliveries,
@@ -34,21 +34,22 @@ fn judged(load: Load) -> Verdict {
     judge.verdict()
 }
 
-/// Gives the records of a log ascending offsets.
+/// Assigns consecutive offsets to the records.
 fn renumber(log: &mut [LogRecord]) {
     for (found, offset) in log.iter_mut().zip(100..) {
         found.offset = offset;
     }
 }
 
-/// The same load, but its acknowledgements named no offset, and the group was given what the log has: for
-/// faults that move the records after them.
+/// Removes the offsets from the acknowledgments, and makes the deliveries match the log. This isolates
+/// violations that shift later records.
 fn loose(mut load: Load) -> Load {
     load.ledger = Ledger::new(0);
     for number in 0..10 {
         load.ledger.sent(0);
         load.ledger.acked(number, -1);
     }
+
     load.group = Deliveries::new("group".into(), RUN, &[100]);
     for found in &load.log {
         load.group.given(0, found.offset, found.id.unwrap());
@@ -70,6 +71,7 @@ fn a_faultless_load_is_good() {
 fn finds_a_lost_record() {
     let mut load = load();
     load.log.remove(4);
+
     let verdict = judged(load);
     assert!(!verdict.is_good());
     assert_eq!(verdict.log, LogCounts { in_log: 9, lost: 1, ..LogCounts::default() });
@@ -90,6 +92,7 @@ fn finds_a_doubled_record() {
     let doubled = load.log[4];
     load.log.insert(7, doubled);
     renumber(&mut load.log);
+
     let verdict = judged(loose(load));
     assert!(!verdict.is_good());
     assert_eq!(verdict.log, LogCounts { in_log: 11, duplicated: 1, ..LogCounts::default() });
@@ -101,6 +104,7 @@ fn finds_a_swapped_pair() {
     let mut load = load();
     load.log.swap(4, 5);
     renumber(&mut load.log);
+
     let verdict = judged(loose(load));
     assert!(!verdict.is_good());
     assert_eq!(verdict.log, LogCounts { in_log: 10, reordered: 1, ..LogCounts::default() });
@@ -111,6 +115,7 @@ fn finds_a_swapped_pair() {
 fn an_acknowledgement_with_the_wrong_offset_is_misplaced() {
     let mut load = load();
     load.ledger.acked(4, 105);
+
     let verdict = judged(load);
     assert!(!verdict.is_good());
     assert_eq!(verdict.log, LogCounts { in_log: 10, misplaced: 1, ..LogCounts::default() });
@@ -129,6 +134,7 @@ fn damage_and_records_that_nobody_sent_are_corrupt() {
     load.log[4].whole = false;
     load.log.push(LogRecord { partition: 0, offset: 110, id: Some(id(0, 10)), whole: true });
     load.log.push(LogRecord { partition: 0, offset: 111, id: Some(id(1, 0)), whole: true });
+
     let verdict = judged(load);
     assert!(!verdict.is_good());
     assert_eq!(verdict.log.corrupt, 3);
@@ -139,6 +145,7 @@ fn what_was_not_acknowledged_may_be_there_once_or_not_at_all() {
     let mut load = loose(load());
     load.ledger.failed(3);
     load.ledger.sent(0); // number 10 stays pending, and is not in the log
+
     let verdict = judged(load);
     assert!(verdict.is_good(), "{verdict:?}");
     assert_eq!((verdict.failed, verdict.unresolved, verdict.log.unacknowledged_in_log), (1, 1, 1));
@@ -156,6 +163,7 @@ fn records_of_others_do_not_count() {
     let other = RecordId { run: RUN + 1, ..id(0, 3) };
     load.log.push(LogRecord { partition: 0, offset: 111, id: Some(other), whole: true });
     load.group.given(0, 111, other);
+
     let verdict = judged(load);
     assert!(verdict.is_good(), "{verdict:?}");
     assert_eq!((verdict.log.foreign, verdict.groups[0].delivered), (2, 10));
@@ -165,6 +173,7 @@ fn records_of_others_do_not_count() {
 fn a_redelivered_offset_is_counted_apart() {
     let mut load = load();
     load.group.given(0, 104, id(0, 4));
+
     let verdict = judged(load);
     assert!(verdict.is_good());
     assert_eq!((verdict.groups[0].delivered, verdict.groups[0].redelivered), (10, 1));
@@ -181,6 +190,7 @@ fn finds_what_a_group_missed_and_what_changed_under_it() {
             id(0, if number == 2 { 99 } else { number }),
         );
     }
+
     let verdict = judged(load);
     assert!(!verdict.is_good());
     assert_eq!((verdict.groups[0].missed, verdict.groups[0].changed, verdict.groups[0].vanished), (1, 1, 0));
@@ -210,6 +220,7 @@ fn faults_are_named_up_to_a_bound_and_all_counted() {
         load.ledger.sent(0);
     }
     (10..100).for_each(|number| load.ledger.acked(number, -1));
+
     let verdict = judged(load);
     assert_eq!((verdict.log.lost, verdict.faults.len()), (100, NAMED));
 }

@@ -1,4 +1,4 @@
-//! Reads a topic, each partition from its first offset to its end.
+//! The `drain` subcommand: consumes every partition of a topic from start to end.
 
 use std::time::{Duration, Instant};
 
@@ -12,15 +12,16 @@ use crate::client::{Complaints, Topic, assign, watermarks};
 use crate::schedule::Schedule;
 use crate::usage;
 
-/// Reads a topic at a set rate.
+/// Consumes a topic at the configured rate.
 ///
 /// # Errors
 ///
-/// Where it is not read within the time.
+/// Fails if the timeout expires first.
 pub fn drain(options: &Options) -> anyhow::Result<Outcome> {
     let topic = Topic { name: options.topic.clone(), partitions: 1, replication: 1, configs: Vec::new() };
     let partitions = options.target.topic(&topic)?;
     let reader = client(options)?;
+
     let end = Instant::now() + Duration::try_from_secs_f64(options.seconds)?;
     let marks = watermarks(&reader, &options.topic, partitions, end)?;
     let wanted: u64 = marks.iter().map(|(first, next)| (next - first).unsigned_abs()).sum();
@@ -40,6 +41,7 @@ pub fn drain(options: &Options) -> anyhow::Result<Outcome> {
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
         }
     }
+
     outcome.rate = outcome.bytes as f64 / start.elapsed().as_secs_f64().max(0.001) / MB;
     outcome.cpu = usage::cpu_seconds(std::process::id())?;
     Ok(outcome)
@@ -49,11 +51,12 @@ fn client(options: &Options) -> anyhow::Result<BaseConsumer<Complaints>> {
     let mut config = options.target.config();
     config.set("group.id", "drain-unused").set("client.id", "drain").set("enable.auto.commit", "false");
     config.set("auto.offset.reset", "error");
-    // The queue is small, so that the client fetches only as fast as the load takes records out.
+    // A small prefetch queue makes the client fetch only as fast as records are consumed.
     config.set("queued.max.messages.kbytes", "4096").set("queued.min.messages", "4096");
     config.set("fetch.queue.backoff.ms", "5");
     for (key, value) in &options.target.settings {
         config.set(key, value);
     }
+
     BaseConsumer::from_config_and_context(&config, Complaints::of("drain".to_owned())).context("consumer")
 }

@@ -1,7 +1,6 @@
-//! Writes batches that were made beforehand, because a broker can take more than a client library can make.
-//! The batches lie in a file in memory, from which the kernel sends them without a copy, so the generator
-//! needs little CPU time. Each connection is an idempotent producer and numbers its batches as a library
-//! would.
+//! The `flood` subcommand: produces prebuilt batches, because a broker can ingest faster than a client
+//! library can generate. The batches are sent zero-copy from a memfd, so the generator uses little CPU. Each
+//! connection is an idempotent producer with its own sequence numbers.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -28,9 +27,9 @@ use crate::usage;
 /// A version in which the records are the last bytes of the request.
 const PRODUCE: i16 = 8;
 const INIT_PRODUCER_ID: i16 = 1;
-/// The pause before it asks for a producer id again.
+/// The delay between `InitProducerId` attempts.
 const RETRY: Duration = Duration::from_millis(50);
-/// Requests that may be in flight on one connection: Kafka remembers only so many batches of a producer.
+/// The limit per connection. Kafka deduplicates only a producer's last five batches.
 const IN_FLIGHT: usize = 5;
 
 /// A flood.
@@ -53,11 +52,11 @@ pub struct FloodOptions {
     pub topic_exists: bool,
 }
 
-/// Writes for as long as it is told to, to one node that leads all partitions.
+/// Produces for the configured duration to a single node that leads all partitions.
 ///
 /// # Errors
 ///
-/// The node is not there, or refuses a batch.
+/// Fails if the node is unreachable or rejects a batch.
 pub fn flood(options: &FloodOptions) -> anyhow::Result<Outcome> {
     let load = &options.load;
     let topic = Topic {
@@ -68,6 +67,7 @@ pub fn flood(options: &FloodOptions) -> anyhow::Result<Outcome> {
     };
     let partitions = if options.topic_exists { load.partitions } else { load.target.topic(&topic)? };
     let address = load.target.bootstrap.to_socket_addrs()?.next().context("no address")?;
+
     let seconds = |count: f64| Duration::try_from_secs_f64(count).unwrap_or_default();
     let start = Instant::now();
     let run = Run {
@@ -78,6 +78,7 @@ pub fn flood(options: &FloodOptions) -> anyhow::Result<Outcome> {
         acked: AtomicU64::new(0),
         steady: AtomicU64::new(0),
     };
+
     let count = options.connections.clamp(1, usize::try_from(partitions)?);
     std::thread::scope(|scope| {
         let of = |first: usize| (0..partitions).skip(first).step_by(count).collect::<Vec<_>>();
@@ -90,10 +91,11 @@ pub fn flood(options: &FloodOptions) -> anyhow::Result<Outcome> {
             Err(_) => anyhow::bail!("a producer's thread panicked"),
         })
     })?;
+
     run.outcome()
 }
 
-/// What all connections share.
+/// State shared by all connections.
 struct Run<'a> {
     options: &'a FloodOptions,
     address: SocketAddr,
@@ -101,7 +103,7 @@ struct Run<'a> {
     until: Instant,
     /// Records acknowledged.
     acked: AtomicU64,
-    /// Those acknowledged between the ramp and the end.
+    /// Records acknowledged within the measurement window.
     steady: AtomicU64,
 }
 
@@ -112,16 +114,19 @@ impl Run<'_> {
         let producer = self.producer(&mut connection)?;
         let batches = partitions.iter().map(|index| Batch::new(self.options, &connection, *index, producer));
         let mut batches = batches.collect::<anyhow::Result<Vec<_>>>()?;
+
         let mut in_flight = 0;
         for turn in 0.. {
             let over = self.is_over();
             if over && in_flight == 0 {
                 break;
             }
+
             if over || in_flight == IN_FLIGHT {
                 self.note(&connection.receive::<ProduceRequest>(PRODUCE)?)?;
                 in_flight -= 1;
             }
+
             let next = turn % batches.len();
             if let Some(batch) = batches.get_mut(next).filter(|_| !over) {
                 batch.send(&mut connection)?;
@@ -131,8 +136,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Asks for a producer id and its epoch. It asks again while the broker has only just started and has
-    /// none to give.
+    /// Returns a producer ID and epoch. Retries, because a broker that has just started has no IDs to
+    /// allocate yet.
     fn producer(&self, connection: &mut Connection) -> anyhow::Result<(i64, i16)> {
         let init = InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
         loop {
@@ -158,6 +163,7 @@ impl Run<'_> {
             ErrorCode::MessageTooLarge => anyhow::bail!("the batch exceeds the broker's message.max.bytes"),
             error => anyhow::bail!("the broker rejected a batch: {error}"),
         }
+
         let records = records_of(self.options);
         self.acked.fetch_add(records, Ordering::Relaxed);
         if (self.from..self.until).contains(&Instant::now()) {
@@ -171,6 +177,7 @@ impl Run<'_> {
         let size = u64::from(self.options.load.size);
         let seconds = Instant::now().min(self.until).saturating_duration_since(self.from).as_secs_f64();
         let steady = (self.steady.load(Ordering::Relaxed) * size) as f64;
+
         Ok(Outcome {
             records,
             bytes: records * size,
@@ -185,9 +192,8 @@ fn records_of(options: &FloodOptions) -> u64 {
     u64::try_from(options.batch).unwrap_or(0).div_ceil(u64::from(options.load.size).max(1)).max(1)
 }
 
-/// A produce request with one batch for one partition. Only numbers in the batch's header change from one
-/// request to the next. The file holds one copy more than there may be requests in flight, so no copy changes
-/// while the kernel still sends it.
+/// A produce request with one batch for one partition. Only the batch header changes between requests. The
+/// file contains `MAX_IN_FLIGHT + 1` copies, so no copy is modified while the kernel is still sending it.
 struct Batch {
     file: File,
     frame_len: usize,
@@ -209,6 +215,7 @@ impl Batch {
         let header = BatchHeader::parse(header)?;
         let body_crc = crc32c(body);
         let body_len = body.len();
+
         let data = PartitionProduceData {
             index,
             records: Some(Records::Bytes(records)),
@@ -226,6 +233,7 @@ impl Batch {
             ..ProduceRequest::default()
         };
         let frame = connection.frame(&request, PRODUCE)?;
+
         let mut file = File::from(rustix::fs::memfd_create("flood", MemfdFlags::CLOEXEC)?);
         for _ in 0..=IN_FLIGHT {
             file.write_all(&frame)?;
@@ -239,6 +247,7 @@ impl Batch {
         let end = (self.copy + 1) * self.frame_len;
         let header = u64::try_from(end - self.body_len - HEADER_LEN)?;
         self.file.write_all_at(&self.header.to_bytes(), header)?;
+
         let next = i64::from(self.header.base_sequence) + i64::from(self.header.record_count);
         self.header.base_sequence = i32::try_from(next % (i64::from(i32::MAX) + 1)).unwrap_or(0);
         self.copy = (self.copy + 1) % (IN_FLIGHT + 1);
@@ -250,6 +259,7 @@ fn filled(options: &FloodOptions, index: i32, (id, epoch): (i64, i16)) -> anyhow
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis();
     let timestamp = i64::try_from(now)?;
     let size = usize::try_from(options.load.size)?;
+
     let mut batch = BatchBuilder::new(0).producer(id, epoch, 0);
     let mut value = Vec::new();
     for number in 0..records_of(options) {

@@ -1,4 +1,4 @@
-//! Writes records with librdkafka, at a set rate or as fast as the broker takes them.
+//! The `pour` subcommand: produces records with librdkafka, at a fixed rate or unthrottled.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,23 +21,23 @@ use crate::schedule::Schedule;
 use crate::series::{Series, nanoseconds};
 use crate::usage;
 
-/// How many values are made beforehand and sent in turn. Making one for each record would take CPU time from
-/// the broker.
+/// The number of prebuilt values, which are sent round-robin. Generating one per record would compete with
+/// the broker for CPU.
 const VALUES: u64 = 1024;
 /// How long to wait for the last acknowledgments.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
-/// Connections are made before the load begins.
+/// Time to establish connections before the load starts.
 const SET_UP: Duration = Duration::from_millis(500);
 
-/// Writes for as long as it is told to and waits for every acknowledgement.
+/// Produces for the configured duration, and waits for all acknowledgments.
 ///
 /// # Errors
 ///
-/// No topic, or a setting that librdkafka does not know.
+/// Fails if the topic cannot be created, or if librdkafka rejects a property.
 pub fn pour(options: &Options) -> anyhow::Result<Outcome> {
-    // This comes before any other thread starts, because a thread inherits the priority of the one that
-    // starts it.
+    // Set the priority before spawning any thread, because threads inherit it.
     options.priority.take()?;
+
     let partitions = options.target.topic(&Topic {
         name: options.topic.clone(),
         partitions: options.partitions,
@@ -47,6 +47,7 @@ pub fn pour(options: &Options) -> anyhow::Result<Outcome> {
     let tally = Arc::new(Tally::new(options, usize::try_from(partitions)?));
     let client = client(options, &tally)?;
     let _ = client.client().fetch_metadata(Some(&options.topic), Duration::from_secs(5));
+
     let pouring = Pouring { options, tally: &tally, client, partitions: partitions.unsigned_abs() };
     let Some(schedule) = tally.schedule else { return pouring.as_fast_as_it_goes() };
     pouring.at_rate(schedule);
@@ -63,17 +64,18 @@ fn client(options: &Options, tally: &Arc<Tally>) -> anyhow::Result<Client> {
     // The queue is bounded, so that a generator that is faster than the broker waits.
     config.set("queue.buffering.max.kbytes", "65536").set("queue.buffering.max.messages", "65536");
     if tally.schedule.is_none() {
-        // With a callback for each record, the generator would use up its core before the broker does.
+        // With a callback per record, the generator would saturate its core before the broker does.
         config.set("delivery.report.only.error", "true").set("linger.ms", "5");
     }
     for (key, value) in &options.target.settings {
         config.set(key, value);
     }
+
     let context = CountingContext { tally: Arc::clone(tally), complaints: Complaints::of("pour".to_owned()) };
     Client::from_config_and_context(&config, context).context("producer")
 }
 
-/// Counts what became of the records.
+/// Counts acknowledged and failed records.
 struct Tally {
     start: Instant,
     schedule: Option<Schedule>,
@@ -81,7 +83,7 @@ struct Tally {
     size: u64,
     series: Mutex<Series>,
     acked: AtomicU64,
-    /// Acknowledged between the ramp and the end of sending.
+    /// Records acknowledged between the end of the ramp-up and the end of sending.
     steady: AtomicU64,
     failed: AtomicU64,
     end: u64,
@@ -177,17 +179,18 @@ impl Pouring<'_> {
             if !left.is_zero() {
                 std::thread::sleep(left);
             }
+
             self.tally.series.lock().sent(0, due);
             self.send(value, random.below(self.partitions), number);
         }
     }
 
-    /// Counts records by the ends of the partitions' logs, which show what was acknowledged without a
-    /// callback for each record.
+    /// Derives the acknowledged count from the partitions' end offsets, which avoids a callback per record.
     fn as_fast_as_it_goes(&self) -> anyhow::Result<Outcome> {
         let reader = self.options.target.reader("pour")?;
         let first = self.log_ends(&reader)?;
         let (values, mut random) = self.values();
+
         let mut steady = None;
         for (number, value) in (0..).zip(values.iter().cycle()) {
             if number % 64 == 0 {
@@ -201,15 +204,17 @@ impl Pouring<'_> {
             }
             self.send(value, random.below(self.partitions), number);
         }
+
         let (since, before) = steady.unwrap_or((self.tally.start, first));
         let seconds = since.elapsed().as_secs_f64().max(0.001);
         let rate = ((self.log_ends(&reader)? - before) * self.tally.size) as f64 / seconds / MB;
+
         self.client.flush(FLUSH_TIMEOUT).context("the last acknowledgements")?;
         self.tally.acked.store(self.log_ends(&reader)? - first, Ordering::Relaxed);
         Ok(Outcome { rate, ..self.tally.outcome(self.options)? })
     }
 
-    /// How many records the topic was ever given: the sum of its partitions' end offsets.
+    /// The number of records ever appended to the topic.
     fn log_ends(&self, reader: &BaseConsumer<Complaints>) -> anyhow::Result<u64> {
         let partitions = i32::try_from(self.partitions)?;
         let marks = watermarks(reader, &self.options.topic, partitions, Instant::now() + FLUSH_TIMEOUT)?;
@@ -226,12 +231,13 @@ impl Pouring<'_> {
         ((0..VALUES).map(value).collect(), Random::new(1))
     }
 
-    /// Hands a record to the client. Where the client's queue is full, waits for room.
+    /// Enqueues a record, and blocks while the client's queue is full.
     fn send(&self, value: &[u8], partition: u32, number: u64) {
         let opaque = usize::try_from(number).unwrap_or(usize::MAX);
         let mut record = BaseRecord::<(), [u8], usize>::with_opaque_to(&self.options.topic, opaque)
             .partition(i32::try_from(partition).unwrap_or(0))
             .payload(value);
+
         loop {
             match self.client.send(record) {
                 Ok(()) => return,

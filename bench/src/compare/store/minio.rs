@@ -32,6 +32,7 @@ impl Minio {
         std::fs::create_dir_all(home.path().join("data").join(BUCKET))?;
         let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         let proxy = DelayProxy::start(address, priority)?;
+
         let log = File::create(home.file("log"))?;
         let wrapper = match priority {
             Priority::Normal => ["nice", "-n", "0"],
@@ -49,6 +50,7 @@ impl Minio {
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()?;
+
         let mut minio = Self { proxy, process, home };
         wait_for("MinIO", || {
             let log = minio.home.file("log");

@@ -54,6 +54,7 @@ impl Partition {
         let partition =
             Self { topic: topic.into(), leader: node.address(), directory: directory(node, topic) };
         partition.create(segment_bytes)?;
+
         let load = load::Options {
             target: partition.target(),
             topic: topic.to_owned(),
@@ -71,6 +72,7 @@ impl Partition {
         let written =
             flood(&FloodOptions { load, batch: 65_536, connections: 1, megabytes, topic_exists: true })?;
         ensure!(Some(written.bytes / 1_000_000) >= megabytes, "wrote only {} bytes in time", written.bytes);
+
         for base in segments(&partition.directory)?.keys() {
             File::open(partition.directory.join(format!("{base:020}.log")))?.sync_data()?;
         }
@@ -94,6 +96,7 @@ impl Partition {
         let mut closed = segments(&self.directory)?;
         let mut connection = self.connect()?;
         let (active, _) = closed.pop_last().context("the log has no segments")?;
+
         self.configure("remote.storage.enable", "true")?;
         wait_for("the uploads", || {
             std::thread::sleep(UPLOAD_POLL);
@@ -116,11 +119,13 @@ impl Partition {
         let partitions =
             vec![ReassignablePartition { replicas: Some(replicas.to_vec()), ..Default::default() }];
         let topics = vec![ReassignableTopic { name: self.topic.clone(), partitions, ..Default::default() }];
+
         let mut connection = self.connect()?;
         let response =
             connection.call(&AlterPartitionReassignmentsRequest { topics, ..Default::default() }, 0)?;
         let codes = response.responses.iter().flat_map(|it| &it.partitions).map(|it| it.error_code);
         codes.chain([response.error_code]).try_for_each(|code| self.check("reassign", code))?;
+
         let topic = MetadataRequestTopic { name: Some(self.topic.clone()), ..Default::default() };
         let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
         wait_for("the new ISR", || {
@@ -139,9 +144,11 @@ impl Partition {
             configs: vec![CreatableTopicConfig { name: "segment.bytes".into(), value, ..Default::default() }],
             ..Default::default()
         }];
+
         let mut connection = self.connect()?;
         let response = connection.call(&CreateTopicsRequest { topics, ..Default::default() }, 5)?;
         response.topics.iter().try_for_each(|it| self.check("create", it.error_code))?;
+
         wait_for("the new topic", || Ok(self.offset(&mut connection, LATEST)?.is_some()))
     }
 

@@ -42,6 +42,7 @@ impl DelayProxy {
     pub fn start(server: SocketAddr, priority: Priority) -> anyhow::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let proxy = Self { address: listener.local_addr()?, state: Arc::default() };
+
         let state = Arc::clone(&proxy.state);
         let (sender, started) = mpsc::channel();
         std::thread::spawn(move || {
@@ -51,6 +52,7 @@ impl DelayProxy {
                 std::thread::spawn(move || serve(&client, server, &state));
             }
         });
+
         started.recv()?.map(|()| proxy)
     }
 
@@ -117,6 +119,7 @@ fn forward(mut from: &TcpStream, mut to: &TcpStream, before_write: impl Fn(&[u8]
             break;
         }
     }
+
     let _ = to.shutdown(Shutdown::Both);
 }
 
@@ -136,12 +139,14 @@ mod tests {
                 socket.write_all(&vec![0; 600_000]).unwrap();
             }
         });
+
         proxy.set_delay(20);
         let mut client = TcpStream::connect(proxy.address).unwrap();
         for (method, puts) in [(b"PUT ", 1), (b"POST", 0), (b"PUT ", 1)] {
             let start = Instant::now();
             client.write_all(&method.repeat(250_000)).unwrap();
             client.read_exact(&mut vec![0; 600_000]).unwrap();
+
             assert!(start.elapsed() >= Duration::from_millis(20));
             assert_eq!(
                 proxy.take_traffic(),

@@ -52,6 +52,7 @@ impl CheckingReader {
         let partition = partition.context("a fetch response has no partition")?;
         let error = ErrorCode::try_from(partition.error_code)?;
         ensure!(error == ErrorCode::None, "failed to fetch offset {offset}: {}", error.name());
+
         match partition.records {
             Some(Records::Bytes(records)) => self.check.advance(records, offset),
             _ => Ok(0),
@@ -69,6 +70,7 @@ impl BatchCheck {
             let batch = Batch::parse(&records.split_to(header.size_in_bytes()))?;
             let offsets = header.base_offset..header.next_offset();
             ensure!(offsets.contains(offset), "expected offset {offset}, received {offsets:?}");
+
             if self.0.is_none() {
                 batch.verify_crc()?;
             }
@@ -76,6 +78,7 @@ impl BatchCheck {
             ensure!(*first == batch.body(), "the batch at offset {offset} is damaged");
             *offset = offsets.end;
         }
+
         Ok((received - records.len()) as u64)
     }
 }

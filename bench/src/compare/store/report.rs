@@ -31,6 +31,7 @@ impl Report {
         mut run: impl FnMut(&M, &mut Self) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         std::fs::create_dir_all(directory)?;
+
         let mut report = Self::default();
         let mut failures = 0;
         for measure in measures {
@@ -43,6 +44,7 @@ impl Report {
             eprintln!("{measure:?} took {:.0?}", start.elapsed());
             report.write(&directory.join(name))?;
         }
+
         print!("{}", report.markdown());
         ensure!(failures == 0, "{failures} of {} measures failed", measures.len());
         Ok(())
@@ -105,6 +107,7 @@ mod tests {
         for pair in [[1.0, 2.0], [2.0, 8.0], [3.0, 3.0]] {
             report.pair("time", pair);
         }
+
         let text = report.markdown();
         assert!(
             text.ends_with("-|\n| time | 2.00 (1.00–3.00) | 3.00 (2.00–8.00) | 0.50 (0.25–1.00) |\n\n"),

@@ -43,9 +43,11 @@ struct RoundCost {
 pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let mut apache = DirectoryDeployment::start(options.clone(), Kind::Apache)?;
     let mut ottla = DirectoryDeployment::start(options.clone(), Kind::Ottla)?;
+
     for round in 0..options.warm_up_rounds {
         apache.round(&format!("warm-up-{round}"), options.cpu_mb, WARM_UP_FETCH_BYTES)?;
     }
+
     for pair in 0..options.pairs {
         let round =
             |it: &mut DirectoryDeployment| it.round(&format!("pair-{pair}"), options.cpu_mb, FETCH_BYTES);
@@ -62,6 +64,7 @@ impl DirectoryDeployment {
         let root = home.file("store");
         let cache = home.file("cache");
         [&root, &cache].into_iter().try_for_each(std::fs::create_dir)?;
+
         let jars = format!("{}/*", options.programs.peer("aiven")?.display());
         let paths = [
             ("remote.log.storage.manager.class.path", jars.as_str()),
@@ -73,6 +76,7 @@ impl DirectoryDeployment {
             options.programs.peers = home.path().to_owned();
             options.programs.port += 3;
         }
+
         let cluster = start_cluster(&options, kind, &home, 1, &[&PLUGIN[..], &paths].concat())?;
         Ok(Self { cluster, _home: home })
     }
@@ -104,6 +108,7 @@ fn link_earlier_kafka(options: &Options, target: &Path) -> anyhow::Result<()> {
     let is_library =
         |name: &str| name.ends_with(".jar") && !name.starts_with("kafka") && !name.starts_with("connect-");
     let libraries = files("kafka")?.filter(|it| is_library(&it.file_name().to_string_lossy()));
+
     std::fs::create_dir(target)?;
     for file in files("kafka-earlier")?.chain(libraries) {
         std::os::unix::fs::symlink(file.path(), target.join(file.file_name()))?;

@@ -118,6 +118,7 @@ pub(super) fn start_cluster(
         ("log.segment.delete.delay.ms", "100"),
     ];
     let properties = [&common, store, &borrowed(&options.broker_config)].concat();
+
     let mut cluster =
         Cluster::format(kind, &home.path().join("node"), &options.programs, nodes, &properties)?;
     cluster.start(None)?;

@@ -27,9 +27,11 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
     let mut offset = 0;
     let history = &*history;
     let rate = f64::from(options.reader_rate);
+
     for pair in 0..options.pairs {
         let alone = produce(options, history, &pids, &format!("untiered-{pair}"), UNTIERED)?;
         history.take_traffic(0)?;
+
         let stop = AtomicBool::new(false);
         let start = Instant::now();
         let (tiered, read) = std::thread::scope(|scope| {
@@ -38,6 +40,7 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
             stop.store(true, Ordering::Relaxed);
             anyhow::Ok((tiered?, join(reader)?))
         })?;
+
         let read_rate = read as f64 / MB / start.elapsed().as_secs_f64();
         let uploaded = history.take_traffic(read)?.uploaded as f64 / tiered.outcome.bytes as f64;
         let sides = [&tiered, &alone];
@@ -50,6 +53,7 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
         report.value("latency: cores of the store, the reader and other processes", tiered.others);
         report.value("latency: reader MB/s", read_rate);
         report.value("latency: bytes uploaded per byte produced", uploaded);
+
         if read_rate < 0.9 * rate || uploaded < 0.5 {
             report.warn(format!("latency, pair {}: the reader or the uploads fell behind", pair + 1));
         }
@@ -70,9 +74,11 @@ fn produce(
         "{LOAD} {configs} --bootstrap={leader} --topic={topic} --seconds={seconds} --ramp={RAMP_SECONDS}"
     );
     let arguments: Vec<_> = command.split(' ').map(str::to_owned).collect();
+
     let files = history.deployment.home.path();
     let phase = Phase::of_processes(pids, &arguments, None, files, f64::from(seconds + 120))?;
     ensure!(phase.outcome.failed == 0, "failed to produce {} records to {topic}", phase.outcome.failed);
+
     history.partition.target().delete(topic)?;
     Ok(phase)
 }
@@ -82,6 +88,7 @@ fn read_paced(history: &History, offset: &mut i64, rate: f64, stop: &AtomicBool)
     let mut reader = CheckingReader::open(&history.partition, COLD_FETCH_BYTES)?;
     let start = Instant::now();
     let mut bytes = 0;
+
     while !stop.load(Ordering::Relaxed) {
         bytes += reader.fetch(offset)?;
         *offset %= history.local_start;

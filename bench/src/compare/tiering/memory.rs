@@ -20,9 +20,11 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
         let mut probe = CheckingReader::open(&history.partition, 1)?;
         wait_for("the remote log metadata", || Ok(probe.fetch(&mut 0).is_ok()))?;
         history.take_traffic(0)?;
+
         let start = Instant::now();
         let bytes = read_in_parallel(history, options.readers.into())?;
         let seconds = start.elapsed().as_secs_f64();
+
         let traffic = history.take_traffic(bytes)?;
         let extra = usage::resident_peak(pid)? as f64 / MB - idle;
         report.pair("memory: MB, extra RSS / cache limit plus 32 MB", [extra, allowed]);

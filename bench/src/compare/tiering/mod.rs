@@ -119,6 +119,7 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
         (options.history_mb, options.replica_mb, options.cpu_mb) = (300, 300, 150);
         (options.replay_mb, options.slow_mb, options.upload_mb) = (3, 10, 20);
     }
+
     let mut history = None;
     Report::collect(&options.output, "tiering", &options.measures, |measure, report| {
         measure.run(&options, &mut history, report)
@@ -138,6 +139,7 @@ impl Measure {
             Self::Replica => return replica::measure(options, report),
             Self::Cpu => return cpu::measure(options, report),
         };
+
         let mut history = history.map_or_else(|| History::write(options), Ok)?;
         measure(options, &mut history, report)?;
         *shared = Some(history);

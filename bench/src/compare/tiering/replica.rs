@@ -22,12 +22,14 @@ struct CatchUp {
 pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let mut deployment = MinioDeployment::start(options, 2)?;
     let cluster = &mut deployment.cluster;
+
     // Each segment is 1% of the partition, so the local retention leaves between 4.5% and 5.5%.
     let segment_bytes = u64::from(options.replica_mb) * 10_000;
     let tiered = Partition::write(cluster, "tiered", options.replica_mb, segment_bytes)?;
     tiered.upload()?;
     tiered.retain_locally(segment_bytes * 9 / 2)?;
     let untiered = Partition::write(cluster, "untiered", options.replica_mb, segment_bytes)?;
+
     deployment.minio.proxy.set_delay(options.delay_ms);
     let follower = cluster.nodes().nth(1).context("the cluster has no second node")?;
     for _ in 0..options.pairs {
@@ -43,9 +45,11 @@ fn catch_up(partition: &Partition, follower: &Node) -> anyhow::Result<CatchUp> {
     // Otherwise this side would wait for the disk to write or discard the other side's files.
     rustix::fs::syncfs(std::fs::File::open(follower.home())?)?;
     std::thread::sleep(SETTLE);
+
     let start = Instant::now();
     partition.reassign(&[1, 2])?;
     let seconds = start.elapsed().as_secs_f64();
+
     let copied_bytes = segments(&directory(follower, &partition.topic))?.values().sum();
     let local: u64 = segments(&partition.directory)?.values().sum();
     // The follower can roll at other offsets, and so its retention can delete one more segment.

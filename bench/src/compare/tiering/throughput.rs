@@ -35,12 +35,14 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
     let store = history.deployment.minio.client()?;
     let ranges = runtime.block_on(ranges(&*store, &history.partition.topic))?;
     let mut reader = CheckingReader::open(&history.partition, FETCH_BYTES)?;
+
     for _ in 0..options.pairs {
         let raw = timed(history, || runtime.block_on(download(&*store, &ranges, options.parallel_gets)))?;
         let before = history.deployment.cluster.cpu_seconds()?;
         let read = timed(history, || reader.read(0..history.local_start))?;
         let cpu = history.deployment.cluster.cpu_seconds()? - before;
         ensure!(read.bytes == raw.bytes, "read {} bytes, but the objects have {}", read.bytes, raw.bytes);
+
         let sides = [&read, &raw];
         report.pair("read: MB/s, consumer / raw GETs", sides.map(|it| it.mb_per_second));
         report.pair("read: bytes downloaded per byte read", sides.map(|it| it.downloaded_per_byte));
@@ -53,10 +55,12 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
 
 fn timed(history: &History, read: impl FnOnce() -> anyhow::Result<u64>) -> anyhow::Result<ReadPass> {
     history.take_traffic(0)?;
+
     let machine = usage::machine_seconds()?;
     let start = Instant::now();
     let bytes = read()?;
     let seconds = start.elapsed().as_secs_f64();
+
     let traffic = history.take_traffic(bytes)?;
     Ok(ReadPass {
         bytes,
@@ -76,6 +80,7 @@ async fn ranges(store: &dyn Store, topic: &str) -> anyhow::Result<Vec<ObjectRang
         let manifest: serde_json::Value = serde_json::from_slice(&store.get(key, MAX_MANIFEST_BYTES).await?)?;
         let size = manifest.pointer("/chunkIndex/originalFileSize").and_then(serde_json::Value::as_u64);
         let size = size.with_context(|| format!("{key} has no originalFileSize"))?;
+
         let starts = (0..size.div_ceil(RANGE_BYTES)).map(|index| index * RANGE_BYTES);
         ranges.extend(starts.map(|start| (format!("{segment}.log"), start..size.min(start + RANGE_BYTES))));
     }

@@ -122,8 +122,9 @@ impl Connection {
 
         let end = position + len as u64;
         while position < end {
-            let left = usize::try_from(end - position)?;
-            let sent = rustix::fs::sendfile(&self.socket, file, Some(&mut position), left).context("send")?;
+            let remaining = usize::try_from(end - position)?;
+            let sent =
+                rustix::fs::sendfile(&self.socket, file, Some(&mut position), remaining).context("send")?;
             anyhow::ensure!(sent > 0, "the file is too short");
         }
         Ok(())
@@ -140,10 +141,10 @@ impl Connection {
         let length = usize::try_from(i32::from_be_bytes(length))?;
         anyhow::ensure!(length <= LONGEST_ANSWER, "an answer of {length} bytes");
 
-        let mut answer = vec![0; length];
-        self.read(&mut answer).context("receive")?;
+        let mut frame = vec![0; length];
+        self.read(&mut frame).context("receive")?;
 
-        let mut decoder = Decoder::new(Bytes::from(answer));
+        let mut decoder = Decoder::new(Bytes::from(frame));
         ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(version))?;
         Ok(R::Response::decode(&mut decoder, version)?)
     }

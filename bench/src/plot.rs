@@ -65,13 +65,13 @@ impl Panel {
             writeln!(svg, "<text x=\"{LEFT}\" y=\"24\" font-weight=\"bold\">{}</text>", escape(&self.title));
         frame.axes(&self.x, svg);
 
-        for (index, (line, colour)) in self.lines.iter().zip(COLOURS.iter().cycle()).enumerate() {
-            frame.line(line, colour, self.scatter, svg);
+        for (index, (line, color)) in self.lines.iter().zip(COLOURS.iter().cycle()).enumerate() {
+            frame.line(line, color, self.scatter, svg);
             let x = WIDTH - RIGHT + 12.0;
             let y = TOP + 10.0 + 18.0 * index as f64;
             let _ = writeln!(
                 svg,
-                "<rect x=\"{x}\" y=\"{}\" width=\"14\" height=\"4\" fill=\"{colour}\"/><text x=\"{}\" y=\"{}\">{}</text>",
+                "<rect x=\"{x}\" y=\"{}\" width=\"14\" height=\"4\" fill=\"{color}\"/><text x=\"{}\" y=\"{}\">{}</text>",
                 y - 5.0,
                 x + 20.0,
                 y,
@@ -94,21 +94,21 @@ impl Frame {
         let points = || panel.lines.iter().flat_map(|line| line.points.iter().copied());
         let mut left = f64::INFINITY;
         let mut right = f64::NEG_INFINITY;
-        let mut least = f64::INFINITY;
-        let mut most = f64::NEG_INFINITY;
+        let mut min_y = f64::INFINITY;
+        let mut max_y = f64::NEG_INFINITY;
         for (x, y) in points().filter(|(_, y)| !panel.logarithmic || *y > 0.0) {
             let x = if panel.logarithmic_x { x.log10() } else { x };
             (left, right) = (left.min(x), right.max(x));
-            (least, most) = (least.min(y), most.max(y));
+            (min_y, max_y) = (min_y.min(y), max_y.max(y));
         }
-        if !(left.is_finite() && least.is_finite()) {
-            (left, right, least, most) = (0.0, 1.0, 1.0, 1.0);
+        if !(left.is_finite() && min_y.is_finite()) {
+            (left, right, min_y, max_y) = (0.0, 1.0, 1.0, 1.0);
         }
 
         let y = if panel.logarithmic {
-            (least.log10().floor(), most.log10().ceil().max(least.log10().floor() + 1.0))
+            (min_y.log10().floor(), max_y.log10().ceil().max(min_y.log10().floor() + 1.0))
         } else {
-            (0.0, step(most.max(1e-9) / 4.0) * (most.max(1e-9) / step(most.max(1e-9) / 4.0)).ceil())
+            (0.0, step(max_y.max(1e-9) / 4.0) * (max_y.max(1e-9) / step(max_y.max(1e-9) / 4.0)).ceil())
         };
         if panel.logarithmic_x {
             (left, right) = (left.floor(), right.ceil());
@@ -125,9 +125,9 @@ impl Frame {
     fn at(&self, x: f64, y: f64) -> (f64, f64) {
         let y = if self.logarithmic { y.log10() } else { y };
         let x = if self.logarithmic_x { x.log10() } else { x };
-        let across = (x - self.x.0) / (self.x.1 - self.x.0);
-        let up = (y - self.y.0) / (self.y.1 - self.y.0);
-        (LEFT + across * (WIDTH - LEFT - RIGHT), PANEL - BOTTOM - up * (PANEL - TOP - BOTTOM))
+        let x_fraction = (x - self.x.0) / (self.x.1 - self.x.0);
+        let y_fraction = (y - self.y.0) / (self.y.1 - self.y.0);
+        (LEFT + x_fraction * (WIDTH - LEFT - RIGHT), PANEL - BOTTOM - y_fraction * (PANEL - TOP - BOTTOM))
     }
 
     fn axes(&self, name: &str, svg: &mut String) {
@@ -144,8 +144,8 @@ impl Frame {
             );
         }
 
-        let between = if self.logarithmic_x { 1.0 } else { step((self.x.1 - self.x.0) / 8.0) };
-        let mut value = (self.x.0 / between).ceil() * between;
+        let spacing = if self.logarithmic_x { 1.0 } else { step((self.x.1 - self.x.0) / 8.0) };
+        let mut value = (self.x.0 / spacing).ceil() * spacing;
         while value <= self.x.1 {
             let x = LEFT + (value - self.x.0) / (self.x.1 - self.x.0) * (WIDTH - LEFT - RIGHT);
             let _ = writeln!(
@@ -154,7 +154,7 @@ impl Frame {
                 PANEL - 12.0,
                 short(if self.logarithmic_x { 10f64.powf(value) } else { value })
             );
-            value += between;
+            value += spacing;
         }
 
         let _ = writeln!(
@@ -175,23 +175,23 @@ impl Frame {
                 exponent += 1.0;
             }
         } else {
-            let between = step(self.y.1 / 4.0).max(1e-9);
+            let spacing = step(self.y.1 / 4.0).max(1e-9);
             let mut value = 0.0;
-            while value <= self.y.1 + between / 2.0 && ticks.len() < 20 {
+            while value <= self.y.1 + spacing / 2.0 && ticks.len() < 20 {
                 ticks.push(value);
-                value += between;
+                value += spacing;
             }
         }
         ticks
     }
 
-    fn line(&self, line: &Line, colour: &str, scatter: bool, svg: &mut String) {
+    fn line(&self, line: &Line, color: &str, scatter: bool, svg: &mut String) {
         let mut points = String::new();
         for (x, y) in line.points.iter().filter(|(_, y)| !self.logarithmic || *y > 0.0) {
             let (x, y) = self.at(*x, *y);
             let _ = write!(points, "{x:.1},{y:.1} ");
             if self.logarithmic_x || scatter {
-                let _ = writeln!(svg, "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" fill=\"{colour}\"/>");
+                let _ = writeln!(svg, "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" fill=\"{color}\"/>");
             }
         }
 
@@ -201,19 +201,19 @@ impl Frame {
 
         let _ = writeln!(
             svg,
-            "<polyline fill=\"none\" stroke=\"{colour}\" stroke-width=\"1.5\" points=\"{}\"/>",
+            "<polyline fill=\"none\" stroke=\"{color}\" stroke-width=\"1.5\" points=\"{}\"/>",
             points.trim_end()
         );
     }
 }
 
 /// Rounds `minimum` up to 1, 2 or 5 times a power of ten.
-fn step(atleast: f64) -> f64 {
-    let power = 10f64.powf(atleast.max(1e-9).log10().floor());
+fn step(minimum: f64) -> f64 {
+    let power = 10f64.powf(minimum.max(1e-9).log10().floor());
     [1.0, 2.0, 5.0, 10.0]
         .into_iter()
         .map(|factor| factor * power)
-        .find(|step| *step >= atleast * 0.999)
+        .find(|step| *step >= minimum * 0.999)
         .unwrap_or(power)
 }
 
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn every_place_is_a_number_inside_the_page() {
+    fn every_coordinate_is_finite_and_inside_the_page() {
         for logarithmic in [false, true] {
             for points in
                 [&[][..], &[(0.0, 0.0)], &[(3.0, 7.0)], &[(0.0, 0.002), (1.0, 0.0), (90.0, 123_456.0)]]
@@ -252,7 +252,7 @@ mod tests {
                 let svg = page("a & b", &[panel(logarithmic, points)]);
                 assert!(!svg.contains("NaN") && !svg.contains("inf"), "{svg}");
                 let line = svg.split("points=\"").nth(1).unwrap().split('"').next().unwrap();
-                for place in line.split([' ', ',']).filter(|place| !place.is_empty()) {
+                for place in line.split([' ', ',']).filter(|coordinate| !coordinate.is_empty()) {
                     assert!((0.0..=WIDTH).contains(&place.parse::<f64>().unwrap()), "{line}");
                 }
             }
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_short() {
+    fn ticks_are_abbreviated_and_rounded() {
         assert_eq!([short(0.5), short(1500.0), short(2e6), short(10.0)], ["0.5", "1.5k", "2M", "10"]);
         assert_eq!([step(0.3), step(1.0), step(130.0)], [0.5, 1.0, 200.0]);
     }

@@ -50,8 +50,8 @@ pub fn read(value: &[u8]) -> Option<(RecordId, bool)> {
     };
 
     let mut random = Random::of(id);
-    let whole = padding.chunks(8).all(|chunk| random.next().to_be_bytes().starts_with(chunk));
-    Some((id, whole))
+    let is_intact = padding.chunks(8).all(|chunk| random.next().to_be_bytes().starts_with(chunk));
+    Some((id, is_intact))
 }
 
 /// `SplitMix64`, a PRNG that produces the same sequence for a seed on every platform.
@@ -94,7 +94,7 @@ mod tests {
     const ID: RecordId = RecordId { run: 7, producer: 3, number: 41 };
 
     #[test]
-    fn reads_what_it_wrote_at_every_size() {
+    fn round_trips_at_every_size() {
         for size in [HEADER, HEADER + 1, 31, 32, 100, 1024] {
             let mut value = Vec::new();
             write(ID, size, &mut value);
@@ -104,26 +104,26 @@ mod tests {
     }
 
     #[test]
-    fn one_changed_byte_is_seen() {
+    fn detects_a_single_changed_byte() {
         let mut value = Vec::new();
         write(ID, 100, &mut value);
 
-        for at in HEADER..100 {
+        for index in HEADER..100 {
             let mut damaged = value.clone();
-            damaged[at] ^= 1;
-            assert_eq!(read(&damaged), Some((ID, false)), "{at}");
+            damaged[index] ^= 1;
+            assert_eq!(read(&damaged), Some((ID, false)), "{index}");
         }
     }
 
     #[test]
-    fn what_others_wrote_is_not_ours() {
+    fn rejects_foreign_values() {
         assert_eq!(read(b""), None);
         assert_eq!(read(b"otV1 too short"), None);
         assert_eq!(read(&[0; 100]), None);
     }
 
     #[test]
-    fn bounded_numbers_reach_every_value_and_no_other() {
+    fn bounded_numbers_are_uniform_and_in_range() {
         let mut random = Random::new(1);
         let mut seen = [0u32; 5];
         for _ in 0..1000 {

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rate_is_exact_and_due_times_never_go_back() {
+    fn the_rate_is_accurate_and_due_times_are_monotonic() {
         for rate in [0.5, 1.0, 7.0, 1000.0, 40_960.0, 1e6] {
             let schedule = Schedule::new(rate);
             let count = schedule.within(Duration::from_secs(100));
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn records_fall_due_on_whole_milliseconds_and_never_late() {
+    fn due_times_round_down_to_whole_milliseconds() {
         let schedule = Schedule::new(3000.0);
         assert_eq!([0, 2, 3, 5, 6].map(|number| schedule.due(number)), [0, 0, 0, 1_000_000, 1_000_000]);
         assert_eq!(schedule.due(3003) / TICK, 1000);

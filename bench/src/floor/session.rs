@@ -80,7 +80,8 @@ impl Session<'_> {
     fn produce(&mut self, request: ProduceRequest, frame: &[u8]) -> anyhow::Result<ProduceResponse> {
         // Deciding by one partition means that only one node forwards a request, so it cannot circulate.
         let first = request.topic_data.first().and_then(|topic| topic.partition_data.first());
-        let is_leader = first.and_then(|it| self.node.leader(it.index)) == Some(self.node.options.port);
+        let is_leader =
+            first.and_then(|partition| self.node.leader(partition.index)) == Some(self.node.options.port);
 
         let mut responses = Vec::new();
         for topic in request.topic_data {

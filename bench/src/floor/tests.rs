@@ -25,15 +25,19 @@ impl Fixture {
         let scratch = scratch(name);
         let identity = Identity::create(&scratch).unwrap();
         let mut listeners = [(); 4].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        listeners.sort_by_key(|it| it.local_addr().unwrap());
-        let ports = listeners.each_ref().map(|it| it.local_addr().unwrap().port());
+        listeners.sort_by_key(|listener| listener.local_addr().unwrap());
+        let ports = listeners.each_ref().map(|listener| listener.local_addr().unwrap().port());
 
         for (index, listener) in listeners.into_iter().enumerate() {
             let options = Options {
                 port: ports[index],
                 keystore: identity.keystore.clone().into(),
                 directory: Some(scratch.path().join(index.to_string())),
-                copies: ports[..3].iter().copied().filter(|it| index < 3 && *it != ports[index]).collect(),
+                copies: ports[..3]
+                    .iter()
+                    .copied()
+                    .filter(|port| index < 3 && *port != ports[index])
+                    .collect(),
                 reader: (index < 3).then_some(ports[3]),
                 partitions: partitions[index],
                 segment_bytes: 1 << 30,

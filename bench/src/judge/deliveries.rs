@@ -44,14 +44,14 @@ impl Deliveries {
             return true;
         };
 
-        let before = std::mem::replace(slot, fingerprint);
-        if before == 0 {
+        let previous = std::mem::replace(slot, fingerprint);
+        if previous == 0 {
             self.counts.delivered += 1;
         } else {
             self.counts.redelivered += 1;
-            self.counts.changed += u64::from(before != fingerprint);
+            self.counts.changed += u64::from(previous != fingerprint);
         }
-        before == 0
+        previous == 0
     }
 
     /// The number of distinct offsets delivered so far.
@@ -63,13 +63,13 @@ impl Deliveries {
     /// Compares the delivery at an offset with the record in the log. `id` is `None` if this run did not
     /// write that record.
     pub(super) fn found(&mut self, partition: i32, offset: i64, id: Option<RecordId>) {
-        let given = self.slot(partition, offset).map_or(0, |slot| *slot);
-        match (given, id.map(fingerprint)) {
+        let delivered = self.slot(partition, offset).map_or(0, |slot| *slot);
+        match (delivered, id.map(fingerprint)) {
             (0, None) => {}
             (0, Some(_)) => self.counts.missed += 1,
-            (given, found) => {
+            (delivered, in_log) => {
                 self.matched += 1;
-                self.counts.changed += u64::from(found != Some(given));
+                self.counts.changed += u64::from(in_log != Some(delivered));
             }
         }
     }
@@ -80,16 +80,16 @@ impl Deliveries {
     }
 
     fn slot(&mut self, partition: i32, offset: i64) -> Option<&mut Fingerprint> {
-        let (base, given) = self.partitions.get_mut(usize::try_from(partition).ok()?)?;
-        let at = usize::try_from(offset.checked_sub(*base)?).ok()?;
-        if at > given.len() + LEAP {
+        let (base, fingerprints) = self.partitions.get_mut(usize::try_from(partition).ok()?)?;
+        let index = usize::try_from(offset.checked_sub(*base)?).ok()?;
+        if index > fingerprints.len() + LEAP {
             return None;
         }
 
-        if at >= given.len() {
-            given.resize(at + 1, 0);
+        if index >= fingerprints.len() {
+            fingerprints.resize(index + 1, 0);
         }
-        given.get_mut(at)
+        fingerprints.get_mut(index)
     }
 }
 

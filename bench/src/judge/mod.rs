@@ -143,20 +143,20 @@ impl Judge {
     }
 
     /// Checks the next record of the log. Offsets must ascend within each partition.
-    pub fn found(&mut self, found: LogRecord) {
-        let ours = found.id.filter(|id| id.run == self.run);
-        self.compare_groups(&found, ours);
-        let Some(id) = ours else {
+    pub fn found(&mut self, log_record: LogRecord) {
+        let id_in_run = log_record.id.filter(|id| id.run == self.run);
+        self.compare_groups(&log_record, id_in_run);
+        let Some(id) = id_in_run else {
             self.counts.foreign += 1;
             return;
         };
 
         self.counts.in_log += 1;
-        if !found.whole {
+        if !log_record.whole {
             self.counts.corrupt += 1;
-            self.fault(format!("corrupt: {} is damaged", at(&found, id)));
+            self.fault(format!("corrupt: {} is damaged", at(&log_record, id)));
         }
-        self.compare_ledger(&found, id);
+        self.compare_ledger(&log_record, id);
     }
 
     /// Finishes the check. Call this after the last record.
@@ -196,59 +196,62 @@ impl Judge {
         Verdict { log: self.counts, faults: self.faults, ..verdict }
     }
 
-    fn compare_groups(&mut self, found: &LogRecord, ours: Option<RecordId>) {
+    fn compare_groups(&mut self, log_record: &LogRecord, id_in_run: Option<RecordId>) {
         for group in &mut self.groups {
-            group.found(found.partition, found.offset, ours);
+            group.found(log_record.partition, log_record.offset, id_in_run);
         }
     }
 
-    fn compare_ledger(&mut self, found: &LogRecord, id: RecordId) {
+    fn compare_ledger(&mut self, log_record: &LogRecord, id: RecordId) {
         let ledger = self.ledgers.iter_mut().find(|ledger| ledger.producer() == id.producer);
         let Some(record) = ledger.and_then(|ledger| ledger.get_mut(id.number)) else {
             self.counts.corrupt += 1;
-            return self.fault(format!("corrupt: {} was never sent", at(found, id)));
+            return self.fault(format!("corrupt: {} was never sent", at(log_record, id)));
         };
         if record.mark_found() {
             self.counts.duplicated += 1;
-            return self.fault(format!("duplicated: {} is in the log already", at(found, id)));
+            return self.fault(format!("duplicated: {} is in the log already", at(log_record, id)));
         }
 
-        let fate = record.fate();
+        let status = record.fate();
         let partition = record.partition();
-        match fate {
-            Fate::Acked(Some(offset)) if offset != found.offset || partition != found.partition => {
+        match status {
+            Fate::Acked(Some(offset)) if offset != log_record.offset || partition != log_record.partition => {
                 self.counts.misplaced += 1;
-                self.fault(format!("misplaced: {}, acknowledged at {partition}/{offset}", at(found, id)));
+                self.fault(format!(
+                    "misplaced: {}, acknowledged at {partition}/{offset}",
+                    at(log_record, id)
+                ));
             }
-            _ if partition != found.partition => {
+            _ if partition != log_record.partition => {
                 self.counts.misplaced += 1;
-                self.fault(format!("misplaced: {}, sent to partition {partition}", at(found, id)));
+                self.fault(format!("misplaced: {}, sent to partition {partition}", at(log_record, id)));
             }
             Fate::Acked(_) => {}
             Fate::Pending | Fate::Failed => self.counts.unacknowledged_in_log += 1,
         }
 
-        self.compare_order(found, id);
+        self.compare_order(log_record, id);
     }
 
-    fn compare_order(&mut self, found: &LogRecord, id: RecordId) {
-        let highest = self.highest.entry((id.producer, found.partition)).or_insert(id.number);
-        let before = *highest;
-        *highest = before.max(id.number);
+    fn compare_order(&mut self, log_record: &LogRecord, id: RecordId) {
+        let highest = self.highest.entry((id.producer, log_record.partition)).or_insert(id.number);
+        let previous = *highest;
+        *highest = previous.max(id.number);
 
-        if id.number < before {
+        if id.number < previous {
             self.counts.reordered += 1;
-            self.fault(format!("reordered: {} comes after number {before}", at(found, id)));
+            self.fault(format!("reordered: {} comes after number {previous}", at(log_record, id)));
         }
     }
 
-    fn fault(&mut self, fault: String) {
+    fn fault(&mut self, description: String) {
         if self.faults.len() < NAMED {
-            self.faults.push(fault);
+            self.faults.push(description);
         }
     }
 }
 
-fn at(found: &LogRecord, id: RecordId) -> String {
-    format!("{}/{}: producer {} number {}", found.partition, found.offset, id.producer, id.number)
+fn at(log_record: &LogRecord, id: RecordId) -> String {
+    format!("{}/{}: producer {} number {}", log_record.partition, log_record.offset, id.producer, id.number)
 }

@@ -29,15 +29,15 @@ fn load() -> Load {
 }
 
 fn judged(load: Load) -> Verdict {
-    let mut judge = Judge::new(RUN, vec![load.ledger], vec![load.group]);
-    load.log.into_iter().for_each(|found| judge.found(found));
-    judge.verdict()
+    let mut checker = Judge::new(RUN, vec![load.ledger], vec![load.group]);
+    load.log.into_iter().for_each(|record| checker.found(record));
+    checker.verdict()
 }
 
 /// Assigns consecutive offsets to the records.
 fn renumber(log: &mut [LogRecord]) {
-    for (found, offset) in log.iter_mut().zip(100..) {
-        found.offset = offset;
+    for (record, offset) in log.iter_mut().zip(100..) {
+        record.offset = offset;
     }
 }
 
@@ -51,14 +51,14 @@ fn loose(mut load: Load) -> Load {
     }
 
     load.group = Deliveries::new("group".into(), RUN, &[100]);
-    for found in &load.log {
-        load.group.given(0, found.offset, found.id.unwrap());
+    for record in &load.log {
+        load.group.given(0, record.offset, record.id.unwrap());
     }
     load
 }
 
 #[test]
-fn a_faultless_load_is_good() {
+fn a_run_without_violations_passes() {
     let verdict = judged(load());
     assert!(verdict.is_good(), "{verdict:?}");
     assert_eq!((verdict.sent, verdict.acked, verdict.log.in_log), (10, 10, 10));
@@ -75,7 +75,7 @@ fn finds_a_lost_record() {
     let verdict = judged(load);
     assert!(!verdict.is_good());
     assert_eq!(verdict.log, LogCounts { in_log: 9, lost: 1, ..LogCounts::default() });
-    assert_eq!(verdict.groups[0].vanished, 1, "the group was given what the log has no more");
+    assert_eq!(verdict.groups[0].vanished, 1, "a delivered record is no longer in the log");
     assert_eq!(verdict.faults[0], "lost: producer 0 number 4, acknowledged by partition 0");
 }
 
@@ -87,10 +87,10 @@ fn finds_a_lost_tail() {
 }
 
 #[test]
-fn finds_a_doubled_record() {
+fn finds_a_duplicated_record() {
     let mut load = load();
-    let doubled = load.log[4];
-    load.log.insert(7, doubled);
+    let duplicate = load.log[4];
+    load.log.insert(7, duplicate);
     renumber(&mut load.log);
 
     let verdict = judged(loose(load));
@@ -124,12 +124,12 @@ fn an_acknowledgement_with_the_wrong_offset_is_misplaced() {
 #[test]
 fn a_record_in_another_partition_is_misplaced() {
     let mut load = loose(load());
-    load.log.iter_mut().for_each(|found| found.partition = 1);
+    load.log.iter_mut().for_each(|record| record.partition = 1);
     assert_eq!(judged(load).log.misplaced, 10);
 }
 
 #[test]
-fn damage_and_records_that_nobody_sent_are_corrupt() {
+fn damaged_and_never_sent_records_are_corrupt() {
     let mut load = load();
     load.log[4].whole = false;
     load.log.push(LogRecord { partition: 0, offset: 110, id: Some(id(0, 10)), whole: true });
@@ -141,7 +141,7 @@ fn damage_and_records_that_nobody_sent_are_corrupt() {
 }
 
 #[test]
-fn what_was_not_acknowledged_may_be_there_once_or_not_at_all() {
+fn an_unacknowledged_record_may_appear_at_most_once() {
     let mut load = loose(load());
     load.ledger.failed(3);
     load.ledger.sent(0); // number 10 stays pending, and is not in the log
@@ -157,7 +157,7 @@ fn what_was_not_acknowledged_may_be_there_once_or_not_at_all() {
 }
 
 #[test]
-fn records_of_others_do_not_count() {
+fn foreign_records_are_not_violations() {
     let mut load = load();
     load.log.push(LogRecord { partition: 0, offset: 110, id: None, whole: false });
     let other = RecordId { run: RUN + 1, ..id(0, 3) };
@@ -170,7 +170,7 @@ fn records_of_others_do_not_count() {
 }
 
 #[test]
-fn a_redelivered_offset_is_counted_apart() {
+fn a_redelivered_offset_is_counted_separately() {
     let mut load = load();
     load.group.given(0, 104, id(0, 4));
 
@@ -180,7 +180,7 @@ fn a_redelivered_offset_is_counted_apart() {
 }
 
 #[test]
-fn finds_what_a_group_missed_and_what_changed_under_it() {
+fn finds_missed_and_changed_deliveries() {
     let mut load = load();
     load.group = Deliveries::new("group".into(), RUN, &[100]);
     for number in 0..9 {
@@ -197,7 +197,7 @@ fn finds_what_a_group_missed_and_what_changed_under_it() {
 }
 
 #[test]
-fn an_absurd_offset_takes_no_memory() {
+fn an_out_of_range_offset_allocates_no_memory() {
     let mut load = load();
     load.group.given(0, i64::MAX, id(0, 4));
     load.group.given(7, 100, id(0, 4));
@@ -205,7 +205,7 @@ fn an_absurd_offset_takes_no_memory() {
 }
 
 #[test]
-fn a_load_without_acknowledgements_proves_nothing() {
+fn a_run_without_acknowledgments_fails() {
     let mut ledger = Ledger::new(0);
     ledger.sent(0);
     ledger.failed(0);
@@ -213,7 +213,7 @@ fn a_load_without_acknowledgements_proves_nothing() {
 }
 
 #[test]
-fn faults_are_named_up_to_a_bound_and_all_counted() {
+fn counts_all_violations_but_describes_only_the_first() {
     let mut load = load();
     load.log.clear();
     for _ in 0..90 {

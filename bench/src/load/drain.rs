@@ -22,16 +22,16 @@ pub fn drain(options: &Options) -> anyhow::Result<Outcome> {
     let partitions = options.target.topic(&topic)?;
     let reader = client(options)?;
 
-    let end = Instant::now() + Duration::try_from_secs_f64(options.seconds)?;
-    let marks = watermarks(&reader, &options.topic, partitions, end)?;
-    let wanted: u64 = marks.iter().map(|(first, next)| (next - first).unsigned_abs()).sum();
-    assign(&reader, &options.topic, (0..).zip(marks.iter().map(|(first, _)| *first)))?;
+    let deadline = Instant::now() + Duration::try_from_secs_f64(options.seconds)?;
+    let offsets = watermarks(&reader, &options.topic, partitions, deadline)?;
+    let expected: u64 = offsets.iter().map(|(first, next)| (next - first).unsigned_abs()).sum();
+    assign(&reader, &options.topic, (0..).zip(offsets.iter().map(|(first, _)| *first)))?;
 
     let start = Instant::now();
     let schedule = options.records().map(Schedule::new);
     let mut outcome = Outcome::default();
-    while outcome.records < wanted {
-        anyhow::ensure!(Instant::now() < end, "read {} of {wanted} records in time", outcome.records);
+    while outcome.records < expected {
+        anyhow::ensure!(Instant::now() < deadline, "read {} of {expected} records in time", outcome.records);
         if let Some(Ok(message)) = reader.poll(Duration::from_millis(100)) {
             outcome.bytes += message.payload().map_or(0, <[u8]>::len) as u64;
             outcome.records += 1;

@@ -81,9 +81,9 @@ pub fn flood(options: &FloodOptions) -> anyhow::Result<Outcome> {
 
     let count = options.connections.clamp(1, usize::try_from(partitions)?);
     std::thread::scope(|scope| {
-        let of = |first: usize| (0..partitions).skip(first).step_by(count).collect::<Vec<_>>();
+        let partitions_for = |first: usize| (0..partitions).skip(first).step_by(count).collect::<Vec<_>>();
         let threads: Vec<_> = (0..count)
-            .map(|first| (of(first), &run))
+            .map(|first| (partitions_for(first), &run))
             .map(|(partitions, run)| scope.spawn(move || run.produce(&partitions)))
             .collect();
         threads.into_iter().try_for_each(|thread| match thread.join() {
@@ -116,19 +116,19 @@ impl Run<'_> {
         let mut batches = batches.collect::<anyhow::Result<Vec<_>>>()?;
 
         let mut in_flight = 0;
-        for turn in 0.. {
-            let over = self.is_over();
-            if over && in_flight == 0 {
+        for iteration in 0.. {
+            let finished = self.is_over();
+            if finished && in_flight == 0 {
                 break;
             }
 
-            if over || in_flight == IN_FLIGHT {
+            if finished || in_flight == IN_FLIGHT {
                 self.note(&connection.receive::<ProduceRequest>(PRODUCE)?)?;
                 in_flight -= 1;
             }
 
-            let next = turn % batches.len();
-            if let Some(batch) = batches.get_mut(next).filter(|_| !over) {
+            let next = iteration % batches.len();
+            if let Some(batch) = batches.get_mut(next).filter(|_| !finished) {
                 batch.send(&mut connection)?;
                 in_flight += 1;
             }
@@ -152,7 +152,8 @@ impl Run<'_> {
 
     fn is_over(&self) -> bool {
         let bytes = || self.acked.load(Ordering::Relaxed) * u64::from(self.options.load.size);
-        Instant::now() >= self.until || self.options.megabytes.is_some_and(|most| bytes() >= most * 1_000_000)
+        Instant::now() >= self.until
+            || self.options.megabytes.is_some_and(|limit| bytes() >= limit * 1_000_000)
     }
 
     fn note(&self, response: &ProduceResponse) -> anyhow::Result<()> {
@@ -176,12 +177,12 @@ impl Run<'_> {
         let records = self.acked.load(Ordering::Relaxed);
         let size = u64::from(self.options.load.size);
         let seconds = Instant::now().min(self.until).saturating_duration_since(self.from).as_secs_f64();
-        let steady = (self.steady.load(Ordering::Relaxed) * size) as f64;
+        let window_bytes = (self.steady.load(Ordering::Relaxed) * size) as f64;
 
         Ok(Outcome {
             records,
             bytes: records * size,
-            rate: steady / seconds.max(0.001) / MB,
+            rate: window_bytes / seconds.max(0.001) / MB,
             cpu: usage::cpu_seconds(std::process::id())?,
             ..Outcome::default()
         })

@@ -48,10 +48,10 @@ pub fn pour(options: &Options) -> anyhow::Result<Outcome> {
     let client = client(options, &tally)?;
     let _ = client.client().fetch_metadata(Some(&options.topic), Duration::from_secs(5));
 
-    let pouring = Pouring { options, tally: &tally, client, partitions: partitions.unsigned_abs() };
-    let Some(schedule) = tally.schedule else { return pouring.as_fast_as_it_goes() };
-    pouring.at_rate(schedule);
-    let _ = pouring.client.flush(FLUSH_TIMEOUT);
+    let producer = Pouring { options, tally: &tally, client, partitions: partitions.unsigned_abs() };
+    let Some(schedule) = tally.schedule else { return producer.as_fast_as_it_goes() };
+    producer.at_rate(schedule);
+    let _ = producer.client.flush(FLUSH_TIMEOUT);
     tally.outcome(options)
 }
 
@@ -123,12 +123,12 @@ impl Tally {
     fn outcome(&self, options: &Options) -> anyhow::Result<Outcome> {
         let series = self.series.lock();
         let records = self.acked.load(Ordering::Relaxed);
-        let steady = self.steady.load(Ordering::Relaxed) * self.size;
+        let window_bytes = self.steady.load(Ordering::Relaxed) * self.size;
         Ok(Outcome {
             records,
             bytes: records * self.size,
             failed: self.failed.load(Ordering::Relaxed),
-            rate: steady as f64 / (options.seconds - options.ramp).max(0.001) / MB,
+            rate: window_bytes as f64 / (options.seconds - options.ramp).max(0.001) / MB,
             cpu: usage::cpu_seconds(std::process::id())?,
             latency: series.latency(),
             rows: series.rows(),
@@ -174,10 +174,10 @@ impl Pouring<'_> {
         let (values, mut random) = self.values();
         for (number, value) in (0..count).zip(values.iter().cycle()) {
             let due = schedule.due(number);
-            let left =
+            let delay =
                 (self.tally.start + Duration::from_nanos(due)).saturating_duration_since(Instant::now());
-            if !left.is_zero() {
-                std::thread::sleep(left);
+            if !delay.is_zero() {
+                std::thread::sleep(delay);
             }
 
             self.tally.series.lock().sent(0, due);
@@ -191,12 +191,12 @@ impl Pouring<'_> {
         let first = self.log_ends(&reader)?;
         let (values, mut random) = self.values();
 
-        let mut steady = None;
+        let mut window_start = None;
         for (number, value) in (0..).zip(values.iter().cycle()) {
             if number % 64 == 0 {
                 let now = self.tally.now();
-                if steady.is_none() && now >= self.tally.ramp {
-                    steady = Some((Instant::now(), self.log_ends(&reader)?));
+                if window_start.is_none() && now >= self.tally.ramp {
+                    window_start = Some((Instant::now(), self.log_ends(&reader)?));
                 }
                 if now >= self.tally.end {
                     break;
@@ -205,7 +205,7 @@ impl Pouring<'_> {
             self.send(value, random.below(self.partitions), number);
         }
 
-        let (since, before) = steady.unwrap_or((self.tally.start, first));
+        let (since, before) = window_start.unwrap_or((self.tally.start, first));
         let seconds = since.elapsed().as_secs_f64().max(0.001);
         let rate = ((self.log_ends(&reader)? - before) * self.tally.size) as f64 / seconds / MB;
 
@@ -217,8 +217,8 @@ impl Pouring<'_> {
     /// The number of records ever appended to the topic.
     fn log_ends(&self, reader: &BaseConsumer<Complaints>) -> anyhow::Result<u64> {
         let partitions = i32::try_from(self.partitions)?;
-        let marks = watermarks(reader, &self.options.topic, partitions, Instant::now() + FLUSH_TIMEOUT)?;
-        Ok(marks.iter().map(|(_, next)| next.unsigned_abs()).sum())
+        let offsets = watermarks(reader, &self.options.topic, partitions, Instant::now() + FLUSH_TIMEOUT)?;
+        Ok(offsets.iter().map(|(_, next)| next.unsigned_abs()).sum())
     }
 
     fn values(&self) -> (Vec<Vec<u8>>, Random) {
@@ -241,8 +241,8 @@ impl Pouring<'_> {
         loop {
             match self.client.send(record) {
                 Ok(()) => return,
-                Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back)) => {
-                    record = back;
+                Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), unsent)) => {
+                    record = unsent;
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 Err((error, _)) => {

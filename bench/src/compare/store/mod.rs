@@ -37,7 +37,7 @@ pub(super) fn wait_for_brokers(cluster: &mut Cluster) -> anyhow::Result<()> {
     wait_for("the brokers", || {
         let nodes = cluster.pids()?.len();
         let response = Connection::open(cluster.first()?, "bench").and_then(|mut it| it.call(&request, 9));
-        Ok(response.is_ok_and(|it| it.brokers.len() == nodes))
+        Ok(response.is_ok_and(|metadata| metadata.brokers.len() == nodes))
     })
 }
 

@@ -123,14 +123,21 @@ impl Partition {
         let mut connection = self.connect()?;
         let response =
             connection.call(&AlterPartitionReassignmentsRequest { topics, ..Default::default() }, 0)?;
-        let codes = response.responses.iter().flat_map(|it| &it.partitions).map(|it| it.error_code);
+        let codes = response
+            .responses
+            .iter()
+            .flat_map(|topic_result| &topic_result.partitions)
+            .map(|result| result.error_code);
         codes.chain([response.error_code]).try_for_each(|code| self.check("reassign", code))?;
 
         let topic = MetadataRequestTopic { name: Some(self.topic.clone()), ..Default::default() };
         let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
         wait_for("the new ISR", || {
             let topics = connection.call(&request, 9)?.topics;
-            Ok(topics.iter().flat_map(|it| &it.partitions).any(|it| it.isr_nodes.len() == replicas.len()))
+            Ok(topics
+                .iter()
+                .flat_map(|described| &described.partitions)
+                .any(|partition| partition.isr_nodes.len() == replicas.len()))
         })
     }
 
@@ -147,7 +154,7 @@ impl Partition {
 
         let mut connection = self.connect()?;
         let response = connection.call(&CreateTopicsRequest { topics, ..Default::default() }, 5)?;
-        response.topics.iter().try_for_each(|it| self.check("create", it.error_code))?;
+        response.topics.iter().try_for_each(|result| self.check("create", result.error_code))?;
 
         wait_for("the new topic", || Ok(self.offset(&mut connection, LATEST)?.is_some()))
     }
@@ -165,7 +172,7 @@ impl Partition {
         }];
         let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
         let response = self.connect()?.call(&request, 1)?;
-        response.responses.iter().try_for_each(|it| self.check("configure", it.error_code))
+        response.responses.iter().try_for_each(|result| self.check("configure", result.error_code))
     }
 
     /// `None` if the broker responds with an error.
@@ -174,7 +181,11 @@ impl Partition {
         let topics = vec![ListOffsetsTopic { name: self.topic.clone(), partitions, ..Default::default() }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
         let topics = connection.call(&request, 9)?.topics;
-        Ok(topics.iter().flat_map(|it| &it.partitions).find(|it| it.error_code == 0).map(|it| it.offset))
+        Ok(topics
+            .iter()
+            .flat_map(|result| &result.partitions)
+            .find(|row| row.error_code == 0)
+            .map(|row| row.offset))
     }
 
     fn check(&self, verb: &str, code: i16) -> anyhow::Result<()> {
@@ -191,8 +202,8 @@ pub(crate) fn directory(node: &Node, topic: &str) -> PathBuf {
 /// The sizes of a replica's local segments, by base offset.
 pub(crate) fn segments(directory: &Path) -> anyhow::Result<BTreeMap<i64, u64>> {
     let entries = std::fs::read_dir(directory).with_context(|| directory.display().to_string())?;
-    let segment = |it: std::fs::DirEntry| {
-        Some((it.file_name().to_str()?.strip_suffix(".log")?.parse().ok()?, it.metadata().ok()?.len()))
+    let segment = |entry: std::fs::DirEntry| {
+        Some((entry.file_name().to_str()?.strip_suffix(".log")?.parse().ok()?, entry.metadata().ok()?.len()))
     };
     Ok(entries.flatten().filter_map(segment).collect())
 }

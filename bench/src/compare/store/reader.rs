@@ -48,7 +48,7 @@ impl CheckingReader {
     /// Fetches once and advances `offset`. Returns the bytes of the whole batches received.
     pub fn fetch(&mut self, offset: &mut i64) -> anyhow::Result<u64> {
         let response = self.connection.call(&fetch(&self.topic, *offset, self.fetch_bytes), FETCH)?;
-        let partition = response.responses.into_iter().flat_map(|it| it.partitions).next();
+        let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.context("a fetch response has no partition")?;
         let error = ErrorCode::try_from(partition.error_code)?;
         ensure!(error == ErrorCode::None, "failed to fetch offset {offset}: {}", error.name());

@@ -73,7 +73,12 @@ impl Report {
     fn markdown(&self) -> String {
         let mut text = "| median (min–max) | measured | baseline | ratio |\n|---|---|---|---|\n".to_owned();
         let mut seen = std::collections::BTreeSet::new();
-        text.extend(self.samples.iter().filter(|it| seen.insert(it.title)).map(|it| self.row(it.title)));
+        text.extend(
+            self.samples
+                .iter()
+                .filter(|sample| seen.insert(sample.title))
+                .map(|sample| self.row(sample.title)),
+        );
         text.push('\n');
         text.extend(self.warnings.iter().map(|warning| format!("- **Warning:** {warning}\n")));
         text
@@ -81,12 +86,14 @@ impl Report {
 
     fn row(&self, title: &str) -> String {
         let column = |pick: fn(&Sample) -> Option<f64>| -> Vec<f64> {
-            self.samples.iter().filter(|it| it.title == title).filter_map(pick).collect()
+            self.samples.iter().filter(|sample| sample.title == title).filter_map(pick).collect()
         };
-        let [value, baseline] = [column(|it| Some(it.value)), column(|it| it.baseline)]
-            .map(|values| median(&values).map(|it| spread(it, &values)).unwrap_or_default());
-        let ratio = ratio_spread(column(|it| Some(it.value / it.baseline?).filter(|it| it.is_finite())))
-            .unwrap_or_default();
+        let [value, baseline] = [column(|sample| Some(sample.value)), column(|sample| sample.baseline)]
+            .map(|values| median(&values).map(|middle| spread(middle, &values)).unwrap_or_default());
+        let ratio = ratio_spread(column(|sample| {
+            Some(sample.value / sample.baseline?).filter(|ratio| ratio.is_finite())
+        }))
+        .unwrap_or_default();
         format!("| {title} | {value} | {baseline} | {ratio} |\n")
     }
 }

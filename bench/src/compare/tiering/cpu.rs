@@ -49,11 +49,12 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
     }
 
     for pair in 0..options.pairs {
-        let round =
-            |it: &mut DirectoryDeployment| it.round(&format!("pair-{pair}"), options.cpu_mb, FETCH_BYTES);
+        let round = |deployment: &mut DirectoryDeployment| {
+            deployment.round(&format!("pair-{pair}"), options.cpu_mb, FETCH_BYTES)
+        };
         let sides = [&round(&mut ottla)?, &round(&mut apache)?];
-        report.pair("cpu: s/GiB tiered, Ottla / Apache Kafka", sides.map(|it| it.tiered));
-        report.pair("cpu: s/GiB read, Ottla / Apache Kafka", sides.map(|it| it.read));
+        report.pair("cpu: s/GiB tiered, Ottla / Apache Kafka", sides.map(|cpu| cpu.tiered));
+        report.pair("cpu: s/GiB read, Ottla / Apache Kafka", sides.map(|cpu| cpu.read));
     }
     Ok(())
 }
@@ -107,7 +108,7 @@ fn link_earlier_kafka(options: &Options, target: &Path) -> anyhow::Result<()> {
     let files = |name| anyhow::Ok(std::fs::read_dir(options.programs.peer(name)?)?.flatten());
     let is_library =
         |name: &str| name.ends_with(".jar") && !name.starts_with("kafka") && !name.starts_with("connect-");
-    let libraries = files("kafka")?.filter(|it| is_library(&it.file_name().to_string_lossy()));
+    let libraries = files("kafka")?.filter(|entry| is_library(&entry.file_name().to_string_lossy()));
 
     std::fs::create_dir(target)?;
     for file in files("kafka-earlier")?.chain(libraries) {

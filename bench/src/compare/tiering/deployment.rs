@@ -94,7 +94,8 @@ pub(super) fn in_parallel<'a, T: Send>(
 ) -> anyhow::Result<Vec<T>> {
     let step = &step;
     std::thread::scope(|scope| {
-        let threads: Vec<_> = partitions.iter().map(|it| scope.spawn(move || step(it))).collect();
+        let threads: Vec<_> =
+            partitions.iter().map(|partition| scope.spawn(move || step(partition))).collect();
         threads.into_iter().map(join).collect()
     })
 }

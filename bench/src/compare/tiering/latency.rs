@@ -46,10 +46,10 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
         let sides = [&tiered, &alone];
         report.pair(
             "latency: p99 ms, tiered with a reader / untiered",
-            sides.map(|it| it.outcome.latency.p99_ms),
+            sides.map(|side| side.outcome.latency.p99_ms),
         );
-        report.pair("latency: p50 ms", sides.map(|it| it.outcome.latency.p50_ms));
-        report.pair("latency: broker CPU s", sides.map(|it| it.cpu));
+        report.pair("latency: p50 ms", sides.map(|side| side.outcome.latency.p50_ms));
+        report.pair("latency: broker CPU s", sides.map(|side| side.cpu));
         report.value("latency: cores of the store, the reader and other processes", tiered.others);
         report.value("latency: reader MB/s", read_rate);
         report.value("latency: bytes uploaded per byte produced", uploaded);

@@ -49,7 +49,7 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
     deployment.minio.proxy.set_delay(options.delay_ms);
 
     let cache_mb = options.cache_bytes() as f64 / MB;
-    let sides = |it: &Replay| [it.downloaded_mb, ALLOWED_RATIO * it.consumed_mb + cache_mb];
+    let sides = |run: &Replay| [run.downloaded_mb, ALLOWED_RATIO * run.consumed_mb + cache_mb];
     for _ in 0..options.pairs {
         let slow = replay(&mut deployment, positions.clone(), SLOW_MB_PER_SECOND, options.slow_mb.into())?;
         report.pair("replay, slow: MB, downloaded / 1.5 times the consumed plus the cache", sides(&slow));
@@ -85,8 +85,8 @@ fn replay(
         ensure!(progressed.elapsed() < STALL_TIMEOUT, "{} partitions return no records", positions.len());
 
         // As in a fetch session, the partitions with records move to the end.
-        positions.retain(|it| it.offset < it.local_start);
-        positions.sort_by_key(|it| it.had_records);
+        positions.retain(|position| position.offset < position.local_start);
+        positions.sort_by_key(|position| position.had_records);
 
         consumed_mb += bytes as f64 / MB;
         let due = Duration::try_from_secs_f64(consumed_mb / mb_per_second)?;
@@ -102,9 +102,11 @@ fn replay(
 
 /// Fetches once and advances the positions. Returns the bytes. A partition that is still loading has none.
 fn poll(connection: &mut Connection, positions: &mut [Position<'_>]) -> anyhow::Result<usize> {
-    let topics = positions.iter().flat_map(|it| fetch(&it.partition.topic, it.offset, FETCH_BYTES).topics);
+    let topics = positions
+        .iter()
+        .flat_map(|position| fetch(&position.partition.topic, position.offset, FETCH_BYTES).topics);
     let request = FetchRequest { topics: topics.collect(), ..fetch("", 0, RESPONSE_BYTES) };
-    let rows = connection.call(&request, FETCH)?.responses.into_iter().flat_map(|it| it.partitions);
+    let rows = connection.call(&request, FETCH)?.responses.into_iter().flat_map(|topic| topic.partitions);
 
     let mut bytes = 0;
     for (position, row) in positions.iter_mut().zip(rows) {

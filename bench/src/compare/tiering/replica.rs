@@ -34,8 +34,8 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
     let follower = cluster.nodes().nth(1).context("the cluster has no second node")?;
     for _ in 0..options.pairs {
         let sides = [&catch_up(&tiered, follower)?, &catch_up(&untiered, follower)?];
-        report.pair("replica: seconds until in sync, tiered / untiered", sides.map(|it| it.seconds));
-        report.pair("replica: MB copied", sides.map(|it| it.copied_bytes as f64 / MB));
+        report.pair("replica: seconds until in sync, tiered / untiered", sides.map(|side| side.seconds));
+        report.pair("replica: MB copied", sides.map(|side| side.copied_bytes as f64 / MB));
         remove_replicas([&tiered, &untiered], follower)?;
     }
     Ok(())
@@ -59,10 +59,10 @@ fn catch_up(partition: &Partition, follower: &Node) -> anyhow::Result<CatchUp> {
 
 /// Waits until their files are gone, so that the deletion does not slow down the next pair.
 fn remove_replicas(partitions: [&Partition; 2], follower: &Node) -> anyhow::Result<()> {
-    partitions.iter().try_for_each(|it| it.reassign(&[1]))?;
-    let is_replica = |name: &str| partitions.iter().any(|it| name.starts_with(&*it.topic));
+    partitions.iter().try_for_each(|partition| partition.reassign(&[1]))?;
+    let is_replica = |name: &str| partitions.iter().any(|partition| name.starts_with(&*partition.topic));
     wait_for("the deletion of the replicas", || {
         let mut entries = std::fs::read_dir(follower.home().join("data"))?.flatten();
-        Ok(!entries.any(|it| is_replica(&it.file_name().to_string_lossy())))
+        Ok(!entries.any(|entry| is_replica(&entry.file_name().to_string_lossy())))
     })
 }

@@ -44,10 +44,10 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
         ensure!(read.bytes == raw.bytes, "read {} bytes, but the objects have {}", read.bytes, raw.bytes);
 
         let sides = [&read, &raw];
-        report.pair("read: MB/s, consumer / raw GETs", sides.map(|it| it.mb_per_second));
-        report.pair("read: bytes downloaded per byte read", sides.map(|it| it.downloaded_per_byte));
-        report.pair("read: store requests per GiB", sides.map(|it| it.requests_per_gib));
-        report.pair("read: busy cores of the machine", sides.map(|it| it.busy_cores));
+        report.pair("read: MB/s, consumer / raw GETs", sides.map(|side| side.mb_per_second));
+        report.pair("read: bytes downloaded per byte read", sides.map(|side| side.downloaded_per_byte));
+        report.pair("read: store requests per GiB", sides.map(|side| side.requests_per_gib));
+        report.pair("read: busy cores of the machine", sides.map(|side| side.busy_cores));
         report.value("read: broker CPU s/GiB", cpu * GIB / read.bytes as f64);
     }
     Ok(())
@@ -75,7 +75,7 @@ fn timed(history: &History, read: impl FnOnce() -> anyhow::Result<u64>) -> anyho
 async fn ranges(store: &dyn Store, topic: &str) -> anyhow::Result<Vec<ObjectRange>> {
     let prefix = format!("{KEY_PREFIX}{topic}-");
     let mut ranges = Vec::new();
-    for key in store.list(KEY_PREFIX).await?.iter().filter(|it| it.starts_with(&prefix)) {
+    for key in store.list(KEY_PREFIX).await?.iter().filter(|key| key.starts_with(&prefix)) {
         let Some(segment) = key.strip_suffix(".rsm-manifest") else { continue };
         let manifest: serde_json::Value = serde_json::from_slice(&store.get(key, MAX_MANIFEST_BYTES).await?)?;
         let size = manifest.pointer("/chunkIndex/originalFileSize").and_then(serde_json::Value::as_u64);

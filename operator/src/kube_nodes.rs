@@ -14,11 +14,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// Between two questions whether they may be read by now.
+/// How often to check whether permission to list nodes has been granted.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
-/// The same where the API server did not say: until then nobody goes on.
+/// The retry delay after other errors. It is short, because reconciliations block until the first result.
 const AFTER_ERROR: Duration = Duration::from_secs(1);
-/// With this taint Karpenter announces that a machine goes; it does not cordon it.
+/// Karpenter marks a node for removal with this taint instead of cordoning it.
 const GOES: &str = "karpenter.sh/disrupted";
 
 /// The Kubernetes nodes, by name. Cheap to clone.
@@ -44,6 +44,7 @@ impl From<&Node> for KubeNode {
         let mut taints = spec.and_then(|s| s.taints.as_ref()).into_iter().flatten();
         let mut conditions = status.and_then(|s| s.conditions.as_ref()).into_iter().flatten();
         let pod_cidrs = spec.and_then(|s| s.pod_cidrs.as_ref()).into_iter().flatten();
+
         Self {
             addresses: addresses.map(|a| (a.type_.clone(), a.address.clone())).collect(),
             is_emptied: spec.and_then(|s| s.unschedulable) == Some(true)
@@ -94,7 +95,7 @@ impl KubeNodes {
     }
 }
 
-/// What is known of them now, and each time that it is something else.
+/// A handle to the watch: provides the current Kubernetes nodes and change notifications.
 #[derive(Clone, Debug)]
 pub struct Watched(watch::Receiver<Known>);
 
@@ -107,7 +108,8 @@ enum Known {
 }
 
 impl Watched {
-    /// None where the operator may not read them. Waits until that is known.
+    /// Waits for the first result of the watch. Returns `None` if the operator has no permission to read
+    /// nodes.
     pub async fn now(&self) -> Option<KubeNodes> {
         let mut known = self.0.clone();
         match known.wait_for(|known| *known != Known::NotYet).await.as_deref() {
@@ -116,7 +118,7 @@ impl Watched {
         }
     }
 
-    /// An item for each change from now on.
+    /// Yields an item for each future change.
     pub fn changes(&self) -> impl Stream<Item = ()> + Send + use<> {
         stream::unfold(self.0.clone(), async |mut watched| {
             watched.changed().await.ok()?;
@@ -126,7 +128,7 @@ impl Watched {
     }
 }
 
-/// Watches them until `stop`.
+/// Returns a handle and the future that watches Kubernetes nodes until `stop`.
 pub fn watch(client: &Client, stop: CancellationToken) -> (Watched, impl Future<Output = ()> + use<>) {
     let (sender, receiver) = watch::channel(Known::NotYet);
     let api = Api::<Node>::all(client.clone());
@@ -141,7 +143,7 @@ pub fn watch(client: &Client, stop: CancellationToken) -> (Watched, impl Future<
 }
 
 async fn follow(api: Api<Node>, known: &watch::Sender<Known>) {
-    // Before the watch, which would be tried again and again, and tell of nothing.
+    // Check the permission first. Without it, the watcher would retry forever and never yield a result.
     while let Err(error) = api.list(&ListParams::default().limit(1)).await {
         let is_forbidden = matches!(&error, kube::Error::Api(status) if status.code == 403);
         if !is_forbidden {
@@ -149,6 +151,7 @@ async fn follow(api: Api<Node>, known: &watch::Sender<Known>) {
             tokio::time::sleep(AFTER_ERROR).await;
             continue;
         }
+
         let is_news =
             known.send_if_modified(|now| std::mem::replace(now, Known::Forbidden) != Known::Forbidden);
         if is_news {
@@ -158,6 +161,7 @@ async fn follow(api: Api<Node>, known: &watch::Sender<Known>) {
         }
         tokio::time::sleep(ASK_AGAIN).await;
     }
+
     let mut events = watcher(api, watcher::Config::default().page_size(100)).default_backoff().boxed();
     let mut anew = KubeNodes::default();
     while let Some(event) = events.next().await {
@@ -172,7 +176,7 @@ async fn follow(api: Api<Node>, known: &watch::Sender<Known>) {
     }
 }
 
-/// Whoever follows is told only where it is something else.
+/// Applies `change`, and notifies receivers only if the state differs.
 fn put(known: &watch::Sender<Known>, change: impl FnOnce(&KubeNodes) -> KubeNodes) {
     known.send_if_modified(|now| {
         let next = Known::All(match now {
@@ -199,12 +203,12 @@ impl<const N: usize> From<[(&str, &[(&str, &str)]); N]> for KubeNodes {
 
 #[cfg(test)]
 impl KubeNodes {
-    /// These are emptied; there are no others.
+    /// Only the named nodes, all draining.
     pub fn emptied(names: &[&str]) -> Self {
         Self::alike(names, &KubeNode { is_emptied: true, ..KubeNode::default() })
     }
 
-    /// These are away; there are no others.
+    /// Only the named nodes, none of them ready.
     pub fn away(names: &[&str]) -> Self {
         Self::alike(names, &KubeNode { is_away: true, ..KubeNode::default() })
     }
@@ -235,6 +239,7 @@ mod tests {
             receiver.mark_unchanged();
             told
         };
+
         assert!(is_told(&|_| KubeNodes::default()), "that they may be read");
         assert!(is_told(&|now| now.with(&node("a", "10.0.0.1"))));
         assert!(!is_told(&|now| now.with(&node("a", "10.0.0.1"))), "a heartbeat");
@@ -246,6 +251,7 @@ mod tests {
             Known::All(KubeNodes::default().with(&node("a", "10.0.0.2")).without("a"))
         );
     }
+
     #[test]
     fn a_machine_is_emptied_that_is_cordoned_or_about_to_be_removed() {
         let is_emptied = |spec: serde_json::Value| {
@@ -253,6 +259,7 @@ mod tests {
             KubeNodes::default().with(&node).is_emptied("a")
         };
         let tainted = |key: &str| json!({"taints": [{"key": key, "effect": "NoSchedule"}]});
+
         assert!(is_emptied(json!({"unschedulable": true})));
         assert!(is_emptied(tainted("karpenter.sh/disrupted")));
         assert!(!is_emptied(json!({})));

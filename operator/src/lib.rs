@@ -1,7 +1,8 @@
 //! The Kubernetes operator of Ottla.
 //!
-//! [`cluster`] reconciles `KafkaCluster`s, [`topic`] the `KafkaTopic`s of each, and [`user`] its
-//! `KafkaUser`s. All read what is there, decide, and write. What decides is a function of what was read.
+//! [`cluster`] reconciles `KafkaCluster`s, [`topic`] their `KafkaTopic`s, and [`user`] their `KafkaUser`s.
+//! Each reconciler observes the current state, plans, and applies the plan. Planning is a pure function of
+//! the observed state.
 
 mod api_error;
 mod batch;

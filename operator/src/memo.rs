@@ -20,12 +20,15 @@ fn cached<T: Clone + 'static>(input: impl Hash, compute: impl FnOnce() -> T) -> 
         collections::BTreeMap,
         hash::{DefaultHasher, Hasher},
     };
+
     thread_local! {
         static RESULTS: RefCell<BTreeMap<u64, Box<dyn Any>>> = const { RefCell::new(BTreeMap::new()) };
     }
+
     let mut hasher = DefaultHasher::new();
     input.hash(&mut hasher);
     let key = hasher.finish();
+
     RESULTS.with_borrow(|all| all.get(&key)?.downcast_ref().cloned()).unwrap_or_else(|| {
         let result = compute();
         RESULTS.with_borrow_mut(|all| all.insert(key, Box::new(result.clone())));

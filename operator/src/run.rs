@@ -1,4 +1,5 @@
-//! Wiring: the client, the Lease, the controllers, the HTTP endpoints, and an orderly end.
+//! Starts the Kubernetes client, leader election, the controllers and the HTTP server, and shuts them down
+//! gracefully.
 
 use crate::{
     broker_stats,
@@ -69,7 +70,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The defaults and the environment, without a command line.
+    /// Builds the options from defaults and environment variables only.
     pub fn parse_from_defaults() -> Self {
         #[derive(clap::Parser)]
         struct Alone {
@@ -80,13 +81,13 @@ impl Options {
     }
 }
 
-/// Runs until SIGTERM or SIGINT, on this thread alone: there is little to do and much of it waiting, and the
-/// memory stays small.
+/// Runs the operator until SIGTERM or SIGINT. The runtime is single-threaded, because the work is light and
+/// I/O-bound, and this saves memory.
 ///
-/// Not a future: the binary would be where all of it is compiled, once more.
+/// This function is not `async`, or the whole future would be compiled again in the binary crate.
 ///
 /// # Errors
-/// When the Kubernetes cluster cannot be reached at all, or the HTTP address is taken.
+/// Fails if no Kubernetes client can be created, or the HTTP address is in use.
 pub fn run(options: Options) -> anyhow::Result<()> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(operate(options))
 }
@@ -120,6 +121,7 @@ where
         options.lease_namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
     let (keeper, leadership) =
         Keeper::new(client.clone(), &lease_namespace, &options.lease_name, &options.identity);
+
     let metrics = Arc::new(Metrics::default());
     let warm = Arc::new(AtomicBool::new(false));
     let (kube_nodes, watching) = kube_nodes::watch(&client, stop.clone());
@@ -150,8 +152,7 @@ where
         cluster_label: options.cluster_label,
     };
 
-    // The Lease is given up last: until the controllers have come to rest, this instance may still be
-    // writing.
+    // Release the Lease last, because this instance may write until the controllers have stopped.
     let rested = CancellationToken::new();
     let lease = tokio::spawn(keeper.run(rested.clone()));
     let http = tokio::spawn(serve(health, Arc::clone(&context)));
@@ -161,6 +162,7 @@ where
         _ = future::join(controllers, watching) => {}
         result = http => result?.with_context(|| format!("failed to serve HTTP on {}", options.http))?,
     }
+
     rested.cancel();
     lease.await?;
     Ok(())
@@ -176,12 +178,13 @@ async fn client() -> anyhow::Result<Client> {
     Ok(client.with_layer(&MapFutureLayer::new(in_time)).build())
 }
 
-/// A server that is gone without a word is given up. A watch has its answer at once, and may last.
+/// Times out requests to an unresponsive API server. Watches are unaffected, because their response headers
+/// arrive immediately.
 pub(crate) async fn in_time<T>(answer: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
     tokio::time::timeout(REQUEST, answer).await.unwrap_or_else(|late| Err(late.into()))
 }
 
-/// All controllers, until `stop` and what was under way has ended.
+/// Runs all controllers until `stop`, and waits for work in progress to finish.
 async fn controllers(
     context: &Arc<Context>,
     options: &Options,
@@ -203,6 +206,7 @@ async fn controllers(
         runs.push(run);
     }
     context.metrics.clusters.are_in(clusters.clone());
+
     let watches = Watches::new(client.clone(), scopes.iter().map(|it| it.map(str::to_owned)).collect());
     let topics = topic::controller::run(
         Arc::clone(context),
@@ -226,6 +230,7 @@ async fn controllers(
     let telling = unwatched::run(Arc::clone(context), looked_after, leadership.clone(), stop.clone());
     let secrets = scopes.iter().map(|scope| secret_watch::run(Arc::clone(context), *scope, stop.clone()));
     let stores = scopes.iter().map(|scope| store_watch::run(Arc::clone(context), *scope, stop.clone()));
+
     future::join5(
         future::join(users, tenants),
         future::join_all(stores),
@@ -236,7 +241,7 @@ async fn controllers(
     .await;
 }
 
-/// Each namespace once; all of them where none is named.
+/// The namespaces to watch, deduplicated. If none is given, a single `None` stands for all namespaces.
 fn scopes(namespaces: &[String]) -> Vec<Option<&str>> {
     let named: BTreeSet<_> =
         namespaces.iter().map(|name| name.trim()).filter(|name| !name.is_empty()).collect();
@@ -246,7 +251,7 @@ fn scopes(namespaces: &[String]) -> Vec<Option<&str>> {
     }
 }
 
-/// An item each time that the Lease becomes ours.
+/// Yields an item each time this instance acquires the Lease.
 fn taking_over(leadership: &Leadership) -> impl futures::Stream<Item = ()> + Send + use<> {
     stream::unfold(leadership.clone(), async |mut leadership| {
         leadership.lost().await;
@@ -261,6 +266,7 @@ fn stop_on_signal() -> anyhow::Result<CancellationToken> {
     let stop = CancellationToken::new();
     let mut terminate = signal(SignalKind::terminate()).context("cannot listen for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot listen for SIGINT")?;
+
     let token = stop.clone();
     tokio::spawn(async move {
         tokio::select! {

@@ -67,6 +67,7 @@ fn record(event: Event<Metadata>, scope: Option<&str>, context: &Context) {
         let namespace = secret.namespace().unwrap_or_default();
         context.secret_versions.set(scope, &namespace, &secret.name_any(), version);
     };
+
     match event {
         Event::Init => context.secret_versions.clear(scope),
         Event::InitApply(secret) | Event::Apply(secret) => set(&secret, secret.resource_version().as_deref()),
@@ -106,6 +107,7 @@ mod tests {
         let list = json!({"metadata": {"resourceVersion": "9"}, "items": [secret]});
         let denial = json!({"kind": "Status", "status": "Failure", "reason": "Forbidden", "code": 403});
         let is_known = || context.secret_versions.is_at("shop", "ada", Some("7"));
+
         for (code, body) in [(200, list), (403, denial)] {
             let (request, respond) = server.next_request().await.unwrap();
             assert!(request.headers()["accept"].to_str().unwrap().contains("PartialObjectMetadata"));
@@ -113,6 +115,7 @@ mod tests {
             let body = Body::from(body.to_string().into_bytes());
             respond.send_response(Response::builder().status(code).body(body).unwrap());
         }
+
         let forgotten = async {
             while is_known() {
                 tokio::time::sleep(Duration::from_millis(10)).await;

@@ -1,5 +1,5 @@
-//! Moving replicas: reassignments (KIP-455), elections of preferred leaders (KIP-460), and the settings that
-//! go with them.
+//! Admin requests for partition reassignment (KIP-455), preferred leader election (KIP-460) and the related
+//! configs.
 
 use super::{
     admin::{Admin, TIMEOUT_MS},
@@ -22,49 +22,51 @@ use std::collections::BTreeMap;
 /// `ElectionType.PREFERRED`.
 const PREFERRED: i8 = 0;
 
-/// A value for a key of a topic or a broker; none takes it away.
+/// A change to one property of a topic or broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
-    /// Whose it is.
+    /// The topic or broker.
     pub resource: ConfigResource,
-    /// Kafka's name.
+    /// The property name.
     pub key: &'static str,
-    /// The value.
+    /// The new value. `None` deletes the override.
     pub value: Option<String>,
 }
 
-/// The brokers that shall hold a partition, the preferred leader first; none takes a reassignment back.
+/// The target replica assignment of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     /// The topic.
     pub topic: Str,
     /// The partition.
     pub partition: i32,
-    /// The brokers.
+    /// The broker IDs, preferred leader first. `None` cancels the reassignment.
     pub replicas: Option<Vec<i32>>,
 }
 
 impl Admin {
-    /// Changes settings.
+    /// Applies config changes.
     ///
     /// # Errors
-    /// The first refusal, with the resource's name; others may have been changed.
+    /// Returns the first rejection, with the resource's name. Other resources may have been changed.
     pub async fn set(&self, settings: &[Setting]) -> Result<(), KafkaError> {
         let mut by_resource: BTreeMap<_, Vec<ConfigChange>> = BTreeMap::new();
         for setting in settings {
             let change = (setting.key.to_owned(), setting.value.clone());
             by_resource.entry(setting.resource.clone()).or_default().push(change);
         }
+
         let results = self.alter_all(&by_resource).await?;
         results.into_iter().try_for_each(|(name, result)| result.map_err(|e| e.about(&name)))
     }
 
-    /// Begins reassignments, or takes them back. One that is over already cannot be taken back, and that is
-    /// no error. Only those that `may_resize` leave a partition with another number of replicas (KIP-860):
-    /// somebody may have changed it meanwhile.
+    /// Starts or cancels reassignments. Cancelling a completed reassignment has no effect and succeeds.
+    ///
+    /// The replication factor may change only if `may_resize` is set (KIP-860). This protects a concurrent
+    /// change by another client.
     ///
     /// # Errors
-    /// The first refusal, with the partition's name; others may have begun.
+    /// Returns the first rejection, with the partition's name. Other reassignments may have started.
     pub async fn reassign(&self, targets: &[Target], may_resize: bool) -> Result<(), KafkaError> {
         let mut topics: BTreeMap<&Str, Vec<ReassignablePartition>> = BTreeMap::new();
         for target in targets {
@@ -74,6 +76,7 @@ impl Admin {
                 ..ReassignablePartition::default()
             });
         }
+
         let topics = topics.into_iter().map(|(name, partitions)| ReassignableTopic {
             name: name.clone(),
             partitions,
@@ -85,6 +88,7 @@ impl Admin {
             topics: topics.collect(),
             ..AlterPartitionReassignmentsRequest::default()
         };
+
         let response = self.change(&request).await?;
         KafkaError::check(response.error_code, response.error_message.as_ref())?;
         for (topic, it) in
@@ -98,15 +102,16 @@ impl Admin {
         Ok(())
     }
 
-    /// Has partitions led by their preferred leaders.
+    /// Triggers preferred leader elections.
     ///
     /// # Errors
-    /// When nothing can be elected now. What becomes of each partition is in the metadata.
+    /// The request as a whole failed. The result for each partition is visible in the metadata.
     pub async fn elect_preferred(&self, partitions: &[(Str, i32)]) -> Result<(), KafkaError> {
         let mut topics: BTreeMap<&Str, Vec<i32>> = BTreeMap::new();
         for (topic, partition) in partitions {
             topics.entry(topic).or_default().push(*partition);
         }
+
         let topics = topics.into_iter().map(|(topic, partitions)| TopicPartitions {
             topic: topic.clone(),
             partitions,
@@ -118,14 +123,15 @@ impl Admin {
             timeout_ms: TIMEOUT_MS,
             ..ElectLeadersRequest::default()
         };
+
         let response = self.change(&request).await?;
         KafkaError::check(response.error_code, None)
     }
 
-    /// The offset that the next record of the metadata log gets, at least.
+    /// The high watermark of the metadata log, a lower bound for the offset of the next record.
     ///
     /// # Errors
-    /// When no controller is active.
+    /// Fails if there is no active controller.
     pub async fn metadata_end(&self) -> Result<i64, KafkaError> {
         let topic = TopicData {
             topic_name: "__cluster_metadata".into(),
@@ -133,6 +139,7 @@ impl Admin {
             ..TopicData::default()
         };
         let request = DescribeQuorumRequest { topics: vec![topic], ..DescribeQuorumRequest::default() };
+
         let response = self.send(&request).await?;
         KafkaError::check(response.error_code, response.error_message.as_ref())?;
         let partition = response.topics.iter().flat_map(|t| &t.partitions).next();

@@ -32,6 +32,7 @@ impl TopicRestores {
     ) -> Option<String> {
         let was_running = self.running.contains_key(request);
         self.collect();
+
         let failure = self.failed.get(request);
         if !was_running
             && self.running.len() < AT_ONCE
@@ -71,6 +72,7 @@ mod tests {
     async fn slow_restores_are_not_repeated_and_failures_are_retried_after_a_pause() {
         let mut restores = TopicRestores::default();
         let (started, mut starts) = mpsc::unbounded_channel();
+
         for second in (0..=160).step_by(10) {
             for name in ["a", "b", "c"] {
                 let started = started.clone();
@@ -83,6 +85,7 @@ mod tests {
             }
             sleep(Duration::from_secs(10)).await;
         }
+
         let starts = Vec::from_iter(std::iter::from_fn(|| starts.try_recv().ok()));
         assert_eq!(starts, [("a", 0), ("b", 0), ("c", 100), ("a", 160)]);
     }

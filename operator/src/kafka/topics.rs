@@ -1,4 +1,4 @@
-//! Topics, many in one request: made, grown and deleted. The broker judges each of them alone.
+//! Batched admin requests that create, expand and delete topics. Each topic succeeds or fails independently.
 
 use super::{
     admin::{Admin, TIMEOUT_MS},
@@ -18,19 +18,19 @@ use ottla_wire::{
 };
 use std::collections::BTreeMap;
 
-/// What became of each topic, by name.
+/// The result for each topic, with its name.
 pub type Results = Vec<(Str, Result<(), KafkaError>)>;
 
-/// A topic that is to be made; counts that are absent are the cluster's defaults.
+/// A topic to create. Counts that are `None` use the cluster's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopic<'a> {
-    /// Its name.
+    /// The topic name.
     pub name: &'a str,
     /// Number of partitions.
     pub partitions: Option<i32>,
-    /// Replicas of each.
+    /// The replication factor.
     pub replicas: Option<i16>,
-    /// Its configuration.
+    /// The config overrides.
     pub config: &'a BTreeMap<String, String>,
 }
 
@@ -38,13 +38,14 @@ impl Admin {
     /// Creates topics.
     ///
     /// # Errors
-    /// When there is no answer: some may have been made.
+    /// The request failed. Some topics may still have been created.
     pub async fn create_topics(&self, topics: &[NewTopic<'_>]) -> Result<Results, KafkaError> {
         let request = CreateTopicsRequest {
             topics: topics.iter().map(creatable).collect(),
             timeout_ms: TIMEOUT_MS,
             ..CreateTopicsRequest::default()
         };
+
         let response = self.change(&request).await?;
         let result = |it: CreatableTopicResult| {
             let result = KafkaError::check(it.error_code, it.error_message.as_ref());
@@ -53,10 +54,10 @@ impl Admin {
         Ok(response.topics.into_iter().map(result).collect())
     }
 
-    /// Adds partitions to topics until each has so many.
+    /// Increases each topic's partition count to the given total.
     ///
     /// # Errors
-    /// When there is no answer: some may have grown.
+    /// The request failed. Some partitions may still have been created.
     pub async fn grow_topics(&self, topics: &[(&str, i32)]) -> Result<Results, KafkaError> {
         let topic = |(name, count): &(&str, i32)| CreatePartitionsTopic {
             name: (*name).into(),
@@ -70,6 +71,7 @@ impl Admin {
             validate_only: false,
             ..CreatePartitionsRequest::default()
         };
+
         let response = self.change(&request).await?;
         let result = |it: CreatePartitionsTopicResult| {
             let result = KafkaError::check(it.error_code, it.error_message.as_ref());
@@ -78,11 +80,11 @@ impl Admin {
         Ok(response.results.into_iter().map(result).collect())
     }
 
-    /// Deletes the topics with these ids, and never others that have taken their names. One that is gone
-    /// already is no error. What became of each, by its id.
+    /// Deletes topics by ID, so that a recreated topic with the same name is never deleted. Returns the
+    /// result for each ID. Succeeds for topics that do not exist.
     ///
     /// # Errors
-    /// When there is no answer: some may be gone.
+    /// The request failed. Some topics may still have been deleted.
     pub async fn delete_topics(
         &self,
         ids: &[Uuid],
@@ -93,6 +95,7 @@ impl Admin {
             timeout_ms: TIMEOUT_MS,
             ..DeleteTopicsRequest::default()
         };
+
         let response = self.change(&request).await?;
         let result = |it: DeletableTopicResult| {
             let result = match KafkaError::check(it.error_code, it.error_message.as_ref()) {

@@ -1,25 +1,28 @@
-//! What the coordinators of transactions know (KIP-664).
+//! Queries transaction coordinators for ongoing transactions (KIP-664).
 
 use super::{admin::Admin, error::KafkaError};
 use ottla_wire::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
 
-/// A producer's id, and a topic and partition in its transaction.
+/// A producer ID, and a topic and partition in its transaction.
 pub type Enlisted = (i64, String, i32);
 
 impl Admin {
-    /// The partitions to which the broker that answers will yet send a marker of one of these producers.
+    /// The partitions to which the connected coordinator has yet to write a marker for one of these
+    /// producers.
     ///
     /// # Errors
-    /// It does not answer, or still loads what it coordinates.
+    /// The request failed, or the coordinator is still loading.
     pub async fn enlisted(&self, producers: &[i64]) -> Result<Vec<Enlisted>, KafkaError> {
-        // An empty filter would ask for all.
+        // An empty filter would match all transactions.
         if producers.is_empty() {
             return Ok(Vec::new());
         }
+
         let request =
             ListTransactionsRequest { producer_id_filters: producers.to_vec(), ..Default::default() };
         let listed = self.send(&request).await?;
         KafkaError::check(listed.error_code, None)?;
+
         let transactional_ids = listed.transaction_states.into_iter().map(|it| it.transactional_id).collect();
         let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
         let mut found = Vec::new();

@@ -1,11 +1,13 @@
-//! One writer at a time: a `coordination.k8s.io` Lease. The others stand by with warm caches.
+//! Leader election through a `coordination.k8s.io` Lease. Only the leader writes. Standby instances keep
+//! their caches warm.
 //!
-//! [`Election`] decides, from the Lease as it was read and a clock that only counts up; nobody's wall clock
-//! is compared with anybody else's. A holder stops writing before another one may start: its hold ends
-//! [`HOLD`] after the request that renewed it was *sent*, and a rival waits [`LEASE`] after it last *saw* a
-//! change. A write to Kubernetes may take as long as the API server lets it, over any number of renewals, and
-//! is given up with the hold; one to Kafka that began before that, after [`WRITE`]. What the network delivers
-//! later still, from a connection that was dropped, the rival's watch shows it, and it is put right.
+//! [`Election`] uses only the observed Lease and a monotonic clock, so clock skew between instances does not
+//! matter. The leader stops writing before a standby can start: its leadership expires [`HOLD`] after it
+//! *sent* the last successful renewal, while a standby waits [`LEASE`] after it last *observed* a change.
+//!
+//! A Kubernetes write may span any number of renewals, and is cancelled when leadership ends. A Kafka write
+//! in flight at that point times out within [`WRITE`]. If the network delivers a cancelled write even later,
+//! the new leader sees it through its watch and corrects it.
 
 use jiff::Timestamp;
 use k8s_openapi::{
@@ -17,52 +19,55 @@ use std::time::Duration;
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-/// How long a rival waits for a sign of life.
+/// How long a standby waits for a renewal before taking over.
 pub const LEASE: Duration = Duration::from_secs(15);
-/// How long a renewal counts for its holder.
+/// How long the leader may write after sending a successful renewal.
 pub const HOLD: Duration = Duration::from_secs(10);
 /// How long a single write to Kafka may take.
 pub const WRITE: Duration = Duration::from_secs(4);
-/// How long any request to Kubernetes may take. Admission webhooks have up to 30 s, and after 34 s the API
-/// server itself gives up, and says so.
+/// The timeout of any Kubernetes request. Admission webhooks can take 30 s, and the API server returns its
+/// own timeout error after 34 s.
 pub const REQUEST: Duration = Duration::from_secs(35);
-/// Between two looks at the Lease.
+/// The delay between attempts to acquire or renew the Lease.
 const PERIOD: Duration = Duration::from_secs(3);
 
-/// What to do about the Lease.
+/// The action to take on the Lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// It is not there.
+    /// The Lease does not exist.
     Create,
-    /// It is ours, free, or its holder has gone silent.
+    /// The Lease is ours, released or expired.
     Write,
-    /// Somebody else's.
+    /// Another instance holds the Lease.
     Wait,
 }
 
-/// What was seen of the Lease.
+/// The election logic of one instance.
 #[derive(Clone, Debug, Default)]
 pub struct Election {
     identity: String,
+    /// The last resource version written by another holder, and when it was first observed.
     seen: Option<(String, Duration)>,
 }
 
 impl Election {
-    /// Stands for election as `identity`.
+    /// Creates a candidate named `identity`.
     pub fn new(identity: impl Into<String>) -> Self {
         Self { identity: identity.into(), seen: None }
     }
 
-    /// Judges the Lease as it is at `now`, a time since any fixed point.
+    /// Chooses the action for the Lease as observed at `now`, a monotonic time.
     pub fn step(&mut self, lease: Option<&Lease>, now: Duration) -> Step {
         let Some(lease) = lease else {
             self.seen = None;
             return Step::Create;
         };
+
         let holder = lease.spec.as_ref().and_then(|s| s.holder_identity.as_deref()).unwrap_or_default();
         if holder.is_empty() || holder == self.identity {
             return Step::Write;
         }
+
         let version = lease.resource_version().unwrap_or_default();
         match &self.seen {
             Some((seen, since)) if *seen == version => {
@@ -85,6 +90,7 @@ impl Election {
             metadata: ObjectMeta { name: Some(name.to_owned()), ..ObjectMeta::default() },
             spec: None,
         });
+
         let spec = lease.spec.get_or_insert_default();
         if spec.holder_identity.as_deref() != Some(&self.identity) {
             spec.holder_identity = Some(self.identity.clone());
@@ -101,34 +107,34 @@ impl Election {
 #[derive(Clone, Debug)]
 pub struct Leadership(watch::Receiver<Option<Instant>>);
 
-/// Another instance may be writing.
+/// This instance is not the leader, and another one may be writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this operator instance does not hold the leader election Lease, so it makes no changes")]
 pub struct NotHeld;
 
 impl Leadership {
-    /// Without end, for tests and for tools that run alone.
+    /// Permanent leadership, for tests and standalone tools.
     pub fn always() -> Self {
         let far = Instant::now() + Duration::from_secs(365 * 24 * 3600);
         Self(watch::channel(Some(far)).1)
     }
 
-    /// Over already, for tests.
+    /// Leadership that has already expired.
     #[cfg(test)]
     pub(crate) fn lapsed() -> Self {
         Self(watch::channel(Some(Instant::now())).1)
     }
 
-    /// For so long and no longer, for tests.
+    /// Leadership that expires after `span`.
     #[cfg(test)]
     pub(crate) fn lasting(span: Duration) -> Self {
         Self(watch::channel(Some(Instant::now() + span)).1)
     }
 
-    /// To be asked before every write.
+    /// Must be called before every write.
     ///
     /// # Errors
-    /// When the hold has ended or never began.
+    /// Fails if leadership has expired or was never acquired.
     pub fn check(&self) -> Result<(), NotHeld> {
         match *self.0.borrow() {
             Some(until) if Instant::now() < until => Ok(()),
@@ -136,37 +142,38 @@ impl Leadership {
         }
     }
 
-    /// Waits until the hold has ended, however often it is renewed before.
+    /// Waits until leadership expires, taking renewals into account.
     pub async fn ended(&self) {
         let mut hold = self.0.clone();
         loop {
             let until = *hold.borrow_and_update();
             let Some(until) = until.filter(|until| Instant::now() < *until) else { return };
+
             let renewed = async {
                 if hold.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
             };
-            // Either way it is looked at again.
+            // Check again after either a change or the timeout.
             drop(tokio::time::timeout_at(until, renewed).await);
         }
     }
 
-    /// Waits until the Lease becomes this instance's.
+    /// Waits until this instance acquires the Lease.
     pub async fn acquired(&mut self) {
-        // Without a sender nothing is ever acquired.
+        // If the sender was dropped, the Lease can never be acquired.
         if self.0.wait_for(Option::is_some).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Waits until it is lost or given up.
+    /// Waits until the Lease is lost or released.
     pub async fn lost(&mut self) {
         let _ = self.0.wait_for(Option::is_none).await;
     }
 }
 
-/// Keeps the Lease, until `stop`, and gives it up then.
+/// Acquires and renews the Lease, and releases it on shutdown.
 pub struct Keeper {
     api: Api<Lease>,
     name: String,
@@ -207,11 +214,13 @@ impl Keeper {
                      makes no changes without the Lease"
                 ),
             }
+
             if self.hold.borrow().is_some_and(|until| Instant::now() >= until) {
                 self.set(None);
             }
             let _ = tokio::time::timeout(PERIOD, stop.cancelled()).await;
         }
+
         self.give_up().await;
     }
 
@@ -224,12 +233,14 @@ impl Keeper {
                 "operator leadership changed; only the leader makes changes"
             );
         }
-        // A renewal wakes no waiter. The channel would wake them in a random order, which a simulation
-        // cannot replay, and each reads the new end when the old one has come.
+
+        // A renewal does not wake waiters: the channel would wake them in random order, which a simulation
+        // cannot replay. They read the new expiry when the old one passes.
         self.hold.send_if_modified(|hold| std::mem::replace(hold, until).is_some() != until.is_some());
     }
 
-    /// Whether the Lease is held now. A conflicting write means that somebody was faster, which is no error.
+    /// Returns whether this instance now holds the Lease. A write conflict means that another instance won,
+    /// and is not an error.
     async fn pass(&mut self) -> Result<bool, kube::Error> {
         // The holder renews without a read: the write fails if the Lease has changed since.
         if let Some(written) = self.written.take()
@@ -237,6 +248,7 @@ impl Keeper {
         {
             return Ok(true);
         }
+
         let lease = self.api.get_opt(&self.name).await?;
         self.claim(lease).await
     }
@@ -250,6 +262,7 @@ impl Keeper {
             Step::Create => self.api.create(&PostParams::default(), &claim).await,
             Step::Write => self.api.replace(&self.name, &PostParams::default(), &claim).await,
         };
+
         match written {
             Ok(lease) => {
                 self.written = Some(lease);
@@ -270,6 +283,7 @@ impl Keeper {
         if !held {
             return;
         }
+
         let release = async {
             let Some(mut lease) = self.api.get_opt(&self.name).await? else { return Ok(()) };
             lease.spec.get_or_insert_with(LeaseSpec::default).holder_identity = Some(String::new());

@@ -33,6 +33,7 @@ fn a_holder_that_renews_keeps_it_and_a_silent_one_loses_it() {
         let version = second.to_string();
         assert_eq!(election.step(Some(&lease("other", &version)), at(second)), Step::Wait);
     }
+
     assert_eq!(election.step(Some(&lease("other", "59")), at(73)), Step::Wait);
     assert_eq!(election.step(Some(&lease("other", "59")), at(74)), Step::Write);
 }
@@ -47,6 +48,7 @@ fn a_transition_is_counted_once() {
     let election = Election::new("me");
     let taken = election.claim(Some(lease("other", "1")), "x", Timestamp::UNIX_EPOCH);
     let renewed = election.claim(Some(taken.clone()), "x", Timestamp::from_second(9).unwrap());
+
     for lease in [&taken, &renewed] {
         let spec = lease.spec.as_ref().unwrap();
         assert_eq!((spec.holder_identity.as_deref(), spec.lease_transitions), (Some("me"), Some(4)));
@@ -68,8 +70,10 @@ async fn a_hold_that_is_renewed_goes_on_and_ends_before_a_rival_begins() {
     let first = server.instance("first", &here);
     tokio::time::sleep(at(1)).await;
     let mut second = server.instance("second", &there);
+
     let mut ended = std::pin::pin!(first.ended());
     assert!(tokio::time::timeout(LEASE * 4, &mut ended).await.is_err(), "it is renewed");
+
     here.store(false, Ordering::SeqCst);
     tokio::select! {
         () = &mut ended => assert!(first.check().is_err()),
@@ -82,15 +86,17 @@ async fn a_lease_that_is_edited_or_deleted_stays_with_its_holder() {
     let server = Server::default();
     let leadership = server.instance("first", &Arc::new(AtomicBool::new(true)));
     tokio::time::sleep(at(1)).await;
+
     for changed in [Some(lease("first", "100")), None] {
         *server.0.lock().unwrap() = changed;
         assert!(tokio::time::timeout(LEASE, leadership.ended()).await.is_err());
     }
+
     *server.0.lock().unwrap() = Some(lease("other", "200"));
     tokio::time::timeout(PERIOD * 2, leadership.ended()).await.unwrap();
 }
 
-/// The API server, as far as one Lease goes: versions, and writes that conflict.
+/// A fake API server for one Lease, with resource versions and write conflicts.
 #[derive(Clone, Default)]
 struct Server(Arc<Mutex<Option<Lease>>>);
 
@@ -104,18 +110,19 @@ impl Server {
                 None => refusal(404),
             };
         }
+
         let mut lease: Lease = serde_json::from_slice(body).unwrap();
         if version(&Some(lease.clone())) != version(&stored) {
             return refusal(409);
         }
+
         let next = version(&stored).map_or(1, |v| v.parse::<u64>().unwrap() + 1);
         lease.metadata.resource_version = Some(next.to_string());
         *stored = Some(lease.clone());
         (200, serde_json::to_value(lease).unwrap())
     }
 
-    /// An instance that reaches the server while `reachable`; a request that does not get through stays
-    /// without an answer.
+    /// Starts an instance. While `reachable` is false, its requests get no response.
     fn instance(&self, identity: &str, reachable: &Arc<AtomicBool>) -> Leadership {
         let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let server = self.clone();
@@ -133,6 +140,7 @@ impl Server {
                 respond.send_response(Response::builder().status(code).body(body).unwrap());
             }
         });
+
         let (keeper, leadership) = Keeper::new(Client::new(service, "x"), "x", "x", identity);
         tokio::spawn(keeper.run(CancellationToken::new()));
         leadership
@@ -155,7 +163,7 @@ async fn pass(time: Duration, mut each: impl FnMut(Instant)) {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_has_stopped_before_the_next_one_starts() {
-    // The cut falls into every part of the leader's period.
+    // Start the network partition at different points of the renewal period.
     for delay in (0..10).map(|part| Duration::from_millis(7_000 + 300 * part)) {
         let server = Server::default();
         let here = Arc::new(AtomicBool::new(true));
@@ -174,6 +182,7 @@ async fn a_leader_that_is_cut_off_has_stopped_before_the_next_one_starts() {
             taken = taken.or(second.check().is_ok().then_some(now));
         })
         .await;
+
         let last = last.unwrap();
         let taken = taken.expect("the second one takes over");
         assert!(

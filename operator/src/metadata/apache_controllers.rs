@@ -1,5 +1,5 @@
-//! Apache Kafka's controllers are followed as ours are. Needs `OTTLA_KAFKA_LIBS`, a directory with the jars
-//! of Kafka 4.4.0.
+//! Tests that the operator can follow the metadata log of Apache Kafka's controllers. Needs
+//! `OTTLA_KAFKA_LIBS`, a directory with the jars of Kafka 4.4.0.
 
 use super::Metadata;
 use crate::triggers::ClusterKey;
@@ -19,12 +19,12 @@ const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// How long to wait for the expected metadata. A JVM starts slowly on a busy machine.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A process that ends with the test.
+/// A process that is killed on drop.
 struct Node(Child);
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // It may have ended.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -41,7 +41,7 @@ fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-/// A formatted node, both broker and controller, that runs.
+/// Formats and starts a combined broker and controller.
 fn start(libs: &Path, home: &Path, broker: u16, controller: u16) -> Node {
     let file = home.join("server.properties");
     let listeners = format!("PLAINTEXT://127.0.0.1:{broker},CONTROLLER://127.0.0.1:{controller}");
@@ -55,6 +55,7 @@ fn start(libs: &Path, home: &Path, broker: u16, controller: u16) -> Node {
         format!("controller.quorum.bootstrap.servers=127.0.0.1:{controller}"),
     ];
     std::fs::write(&file, properties.join("\n")).unwrap();
+
     let file = file.to_str().unwrap();
     let format = ["kafka.tools.StorageTool", "format", "-c", file, "--standalone", "-t", CLUSTER_ID];
     assert!(java(libs, &format).status().unwrap().success());
@@ -77,6 +78,7 @@ async fn what_apaches_controller_commits_is_known() {
     let broker = free_port();
     let controller = free_port();
     let _node = start(Path::new(&libs), home.path(), broker, controller);
+
     let metadata = Metadata::new(Arc::default());
     let key = ClusterKey { namespace: "shop".into(), name: "demo".into() };
     metadata.follow(&key, CLUSTER_ID, vec![format!("127.0.0.1:{controller}")], Security::default());
@@ -97,6 +99,7 @@ async fn what_apaches_controller_commits_is_known() {
     };
     let request =
         CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..CreateTopicsRequest::default() };
+
     let answer = client.send(&request).await.unwrap();
     assert_eq!(answer.topics.iter().map(|topic| topic.error_code).collect::<Vec<_>>(), [0]);
     until(&metadata, &key, |image| image.partition("orders", 2).is_some_and(|p| p.isr == [1])).await;

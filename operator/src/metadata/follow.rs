@@ -1,4 +1,4 @@
-//! The loop that follows one cluster: ask, apply, tell.
+//! The fetch loop that follows one cluster's metadata log and publishes the image.
 
 use super::{Cluster, route::Route};
 use crate::telemetry::Usage;
@@ -8,20 +8,20 @@ use ottla_wire::Str;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// Without news a controller answers after this time. Most write a record twice a second, so that there
-/// always are some.
+/// How long a controller holds a fetch without new records. It rarely expires, because most controllers
+/// append a record twice a second.
 const MAX_WAIT_MS: i32 = 2_000;
-/// For connecting, and for each request with its answer.
+/// The timeout for connecting and for each request.
 const DEADLINE: Duration = Duration::from_secs(4);
-/// The longest answer that is read, in bytes: a batch of the metadata log comes as a whole.
+/// Must fit the largest metadata batch, because batches are not split.
 const LONGEST_ANSWER: usize = 16 << 20;
 
 /// Delay before a cluster that was over the memory budget is read again.
 const RETRY_TOO_LARGE: Duration = Duration::from_secs(300);
-/// How often a failure that lasts is logged. The controllers of a new cluster usually start sooner.
+/// How often a persistent failure is logged. The controllers of a new cluster usually start sooner.
 const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Follows `cluster` for ever.
+/// Follows `cluster` until the task is aborted.
 pub(super) async fn run(cluster: Arc<Cluster>) {
     let new_observer = || Observer::new(cluster.id.as_str().into(), MAX_WAIT_MS);
     let mut observer = new_observer();
@@ -30,6 +30,7 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
     let mut way = None;
     let mut is_followed = false;
     let mut logged_at = Instant::now();
+
     loop {
         let controllers = cluster.controllers();
         let Some(to) = route.next(&controllers).map(str::to_owned) else { return };
@@ -38,11 +39,13 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
             Ok(response) => observer.receive(response).map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
+
         if cluster.give_up_if_too_large(&observer, limit) {
             (observer, way, is_followed) = (new_observer(), None, false);
             tokio::time::sleep(RETRY_TOO_LARGE).await;
             continue;
         }
+
         let pause = match heard {
             Ok(FetchOutcome::Current) => {
                 route.answered();
@@ -76,6 +79,7 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
                 route.failed()
             }
         };
+
         if !pause.is_zero() {
             if std::mem::replace(&mut is_followed, false) {
                 cluster.lost();
@@ -85,7 +89,7 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
     }
 }
 
-/// Asks over the connection that there is, if it leads to `address`.
+/// Sends `request`, reusing the cached connection if it is connected to `address`.
 async fn ask(
     way: &mut Option<(String, Connection)>,
     address: &str,
@@ -96,6 +100,7 @@ async fn ask(
         Some((_, connection)) => connection,
         None => Connection::open(address, options(security)).await?,
     };
+
     let response = match request {
         QuorumRequest::Fetch(request) => QuorumResponse::Fetch(Box::new(connection.send(&**request).await?)),
         QuorumRequest::FetchSnapshot(request) => {

@@ -1,8 +1,8 @@
-//! The metadata of all clusters, followed from outside: topics, replicas, configurations and registrations
-//! arrive as they are committed, and nobody is asked for them again and again.
+//! Follows each cluster's metadata log as an observer. Topics, replicas, configs and broker registrations
+//! arrive as they are committed, so the operator does not poll for them.
 //!
-//! What answers mean is `ottla_quorum::Observer`'s, whom to ask `route`'s; `follow` is the loop of one
-//! cluster. A pass over a cluster begins it, and a cluster that is gone ends it.
+//! `ottla_quorum::Observer` interprets the responses, `route` selects the controller, and `follow` is the
+//! fetch loop. A cluster's reconciliation starts its loop, and deleting the cluster stops it.
 
 #[cfg(test)]
 mod apache_controllers;
@@ -37,19 +37,19 @@ use std::{
 };
 use tokio::{sync::Notify, task::AbortHandle, time::Instant};
 
-/// What no leader has confirmed for so long is not decided by any more.
+/// An image that no leader has confirmed for this long is not used.
 const STALE: Duration = Duration::from_secs(5);
-/// Changes within this time are one call.
+/// Changes within this time trigger a single reconciliation.
 const DEBOUNCE: Duration = Duration::from_millis(300);
-/// The same where topics were made, deleted or configured, and nothing else: thousands may come one after the
-/// other, and ask nothing of their cluster.
+/// The debounce time if topics were only created, deleted or reconfigured. Such changes can come by the
+/// thousands and need no action on the cluster.
 const TOPICS_DEBOUNCE: Duration = Duration::from_secs(3);
 
-/// All clusters that are followed.
+/// The metadata images of all followed clusters.
 pub struct Metadata {
     clusters: Mutex<HashMap<ClusterKey, Followed>>,
     calls: Arc<Calls>,
-    /// Somebody's image was confirmed.
+    /// Notified whenever any cluster's image is confirmed.
     heard: Arc<Notify>,
     metrics: Arc<Metrics>,
 }
@@ -59,16 +59,16 @@ struct Followed {
     task: AbortHandle,
 }
 
-/// Whom to call when a cluster has changed, by the namespace that is watched; `None` is all.
+/// The subscribers to metadata changes, each with its watched namespace (`None` for all).
 #[derive(Default)]
 struct Calls(Mutex<Vec<(Option<String>, Triggers)>>);
 
-/// One cluster, shared with its loop.
+/// The state of one cluster, shared with its fetch loop.
 struct Cluster {
     key: ClusterKey,
     id: String,
     controllers: Mutex<Vec<String>>,
-    /// How they are spoken to.
+    /// The security settings for connections to the controllers.
     security: Security,
     known: Mutex<Option<Known>>,
     /// Its metadata was over the [`budget`] when it was last read.
@@ -78,7 +78,7 @@ struct Cluster {
     metrics: Arc<Metrics>,
 }
 
-/// What a leader has confirmed to be everything.
+/// An image that the leader has confirmed as up to date.
 #[derive(Clone)]
 struct Known {
     image: Arc<MetadataImage>,
@@ -89,22 +89,24 @@ struct Known {
 }
 
 impl Metadata {
-    /// Follows nobody yet.
+    /// Creates an instance that follows no cluster yet.
     pub fn new(metrics: Arc<Metrics>) -> Self {
         Self { clusters: Mutex::default(), calls: Arc::default(), heard: Arc::default(), metrics }
     }
 
-    /// Follows the cluster with this id from now on, through any of its `controllers` (`host:port`); without
-    /// any it is not followed.
+    /// Starts following the cluster with this ID through any of its `controllers` (`host:port`). An empty
+    /// list stops following it.
     pub fn follow(&self, key: &ClusterKey, id: &str, controllers: Vec<String>, security: Security) {
         if controllers.is_empty() {
             return self.forget(key);
         }
+
         let mut clusters = self.clusters.lock();
         if let Some(known) = clusters.get(key).filter(|known| known.cluster.id == id) {
             *known.cluster.controllers.lock() = controllers;
             return;
         }
+
         let cluster = Arc::new(Cluster {
             key: key.clone(),
             id: id.to_owned(),
@@ -130,14 +132,14 @@ impl Metadata {
         self.clusters.lock().get(key).is_some_and(|it| it.cluster.is_too_large.load(Ordering::Relaxed))
     }
 
-    /// The cluster is gone.
+    /// Stops following a cluster and removes its metadata metrics.
     pub fn forget(&self, key: &ClusterKey) {
         if self.clusters.lock().remove(key).is_some() {
             self.metrics.metadata.forget(&labels(key));
         }
     }
 
-    /// The cluster's metadata; none where it is not known, or may not be what it was any more.
+    /// The cluster's metadata image. `None` if it is unknown or stale.
     pub fn image(&self, key: &ClusterKey) -> Option<Arc<MetadataImage>> {
         let clusters = self.clusters.lock();
         let known = clusters.get(key)?.cluster.known.lock();
@@ -159,7 +161,7 @@ impl Metadata {
         Some(voters.iter().map(|it| it.id).collect())
     }
 
-    /// The cluster's metadata once it has everything below the offset `end`.
+    /// Waits until the image contains all records below the offset `end`, and returns it.
     pub async fn reached(&self, key: &ClusterKey, end: i64) -> Arc<MetadataImage> {
         loop {
             let heard = self.heard.notified();
@@ -170,12 +172,12 @@ impl Metadata {
         }
     }
 
-    /// Has the cluster looked at as if its metadata had changed.
+    /// Triggers a reconciliation of the cluster, as if its metadata had changed.
     pub fn call(&self, key: &ClusterKey) {
         self.calls.call(key, DEBOUNCE);
     }
 
-    /// The clusters of a namespace (all without one) whose metadata has changed, each a moment after it has.
+    /// A debounced stream of the clusters in `namespace` (`None` for all) whose metadata has changed.
     pub fn changes(&self, namespace: Option<&str>) -> impl Stream<Item = ClusterKey> + Send + use<> {
         let triggers = Triggers::default();
         self.calls.0.lock().push((namespace.map(str::to_owned), triggers.clone()));
@@ -185,7 +187,7 @@ impl Metadata {
 
 #[cfg(test)]
 impl Metadata {
-    /// A leader has confirmed this.
+    /// Sets `image` as the confirmed metadata of all followed clusters.
     pub(crate) fn know(&self, key: &ClusterKey, image: MetadataImage) {
         self.follow(key, "id", vec!["127.0.0.1:1".to_owned()], Security::default());
         let clusters = self.clusters.lock();
@@ -224,6 +226,7 @@ impl Cluster {
         if !budget::is_exceeded(observer, limit) {
             return false;
         }
+
         let cluster = &self.key.name;
         let namespace = &self.key.namespace;
         tracing::error!(
@@ -233,36 +236,42 @@ impl Cluster {
              cluster's metadata or reconcile its KafkaTopics and KafkaUsers. Raise the Helm value \
              resources.limits.memory"
         );
+
         self.is_too_large.store(true, Ordering::Relaxed);
         *self.known.lock() = None;
         self.calls.call(&self.key, DEBOUNCE);
         true
     }
 
-    /// What the observer has is everything that is committed.
+    /// Publishes the observer's image, which contains all committed records.
     fn confirm(&self, observer: &Observer, leader: &str) {
         let image = observer.image();
         let voters = observer.voters();
         let at = Instant::now();
         self.is_too_large.store(false, Ordering::Relaxed);
+
         let mut known = self.known.lock();
         let news = match &*known {
             Some(known) if known.is_fresh(at) && known.voters.as_ref() == voters => news(&known.image, image),
             _ => Some(DEBOUNCE),
         };
+
         let partitions = || image.topics.iter().map(|topic| topic.partitions.len()).sum();
         let counted = news.map(|_| (partitions(), lacking(image).count()));
         self.metrics.metadata.confirmed(&labels(&self.key), image.offset(), counted);
+
         let leader = leader.to_owned();
         *known = Some(Known { image: Arc::new(image.clone()), voters: voters.cloned(), leader, at });
         drop(known);
+
         self.heard.notify_waiters();
         if let Some(delay) = news {
             self.calls.call(&self.key, delay);
         }
     }
 
-    /// Nobody confirms any more what is known: has the cluster looked at once it counts as unknown.
+    /// Called when contact with the leader is lost. Schedules a reconciliation for when the image becomes
+    /// stale.
     fn lost(&self) {
         self.calls.call(&self.key, STALE);
     }
@@ -282,8 +291,8 @@ impl Calls {
     }
 }
 
-/// How soon what has changed is to be looked at; none where nothing has. Each image shares what has not
-/// changed with the one before. Offsets, which grow all the time, are no news.
+/// The delay before reconciling after a change, or `None` if nothing relevant changed. An advancing offset is
+/// not relevant. Successive images share their unchanged parts, so comparing pointers is enough.
 fn news(before: &MetadataImage, after: &MetadataImage) -> Option<Duration> {
     let are_same_topics = Arc::ptr_eq(&before.topics, &after.topics);
     let are_same_configs = Arc::ptr_eq(&before.configs, &after.configs);
@@ -292,18 +301,19 @@ fn news(before: &MetadataImage, after: &MetadataImage) -> Option<Duration> {
     if are_same_topics && are_same_configs && is_same_cluster {
         return None;
     }
+
     let is_soon = !is_same_cluster
         || (!are_same_configs && !of_brokers(before).eq(of_brokers(after)))
         || (!are_same_topics && has_changed_partitions(before, after));
     Some(if is_soon { DEBOUNCE } else { TOPICS_DEBOUNCE })
 }
 
-/// Configurations of all but topics.
+/// The configs of all resources except topics.
 fn of_brokers(image: &MetadataImage) -> impl Iterator<Item = (&ConfigResource, &Arc<BTreeMap<Str, Str>>)> {
     image.configs.iter().filter(|(resource, _)| resource.resource_type != resource_type::TOPIC)
 }
 
-/// Whether leaders or replicas of a topic that was there have changed.
+/// Whether the leaders or replicas of an existing topic have changed.
 fn has_changed_partitions(before: &MetadataImage, after: &MetadataImage) -> bool {
     let has_changed = |topic: &Arc<TopicImage>| {
         let known = before.topics.by_name(&topic.name).filter(|known| !Arc::ptr_eq(known, topic));
@@ -312,7 +322,7 @@ fn has_changed_partitions(before: &MetadataImage, after: &MetadataImage) -> bool
     after.topics.iter().any(has_changed)
 }
 
-/// Partitions with a replica that is not in sync, with their topic and index.
+/// The under-replicated partitions, each with its topic and index.
 pub fn lacking(image: &MetadataImage) -> impl Iterator<Item = (&TopicImage, i32, &PartitionImage)> {
     let all = image
         .topics
@@ -321,11 +331,11 @@ pub fn lacking(image: &MetadataImage) -> impl Iterator<Item = (&TopicImage, i32,
     all.filter(|(_, _, it)| it.replicas.iter().any(|replica| !it.isr.contains(replica)))
 }
 
-/// The preferred leader of a partition that another one leads, though that one could; not while its replicas
-/// change.
+/// The partition's preferred leader, if it is eligible but another broker leads. `None` during a
+/// reassignment.
 pub fn claimant(image: &MetadataImage, partition: &PartitionImage) -> Option<i32> {
     let preferred = partition.preferred_leader().filter(|id| *id != partition.leader)?;
-    // Where nobody leads the preferred one cannot, or would.
+    // If there is no leader, the preferred replica is ineligible, or it would have been elected.
     let could = partition.leader >= 0 && !partition.is_reassigning() && partition.isr.contains(&preferred);
     (could && image.active_broker(preferred).is_some()).then_some(preferred)
 }

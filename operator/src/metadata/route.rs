@@ -1,42 +1,42 @@
-//! Whom to ask for a cluster's metadata, and how long to wait before: the leader where it is known, else one
-//! controller after the other.
+//! Selects the controller to fetch metadata from, and the backoff. Uses the leader if it is known, and
+//! otherwise tries the controllers round-robin.
 
 use std::time::Duration;
 
 const FIRST: Duration = Duration::from_millis(100);
 const LONGEST: Duration = Duration::from_secs(5);
 
-/// What came of the questions so far.
+/// The state of the controller selection.
 #[derive(Debug, Default)]
 pub struct Route {
     leader: Option<String>,
     turn: usize,
-    /// Questions in a row that brought nothing.
+    /// Consecutive requests that failed or were redirected.
     vain: u32,
 }
 
 impl Route {
-    /// The address to ask; none without controllers.
+    /// The address for the next request. `None` if there are no controllers.
     pub fn next<'a>(&'a self, controllers: &'a [String]) -> Option<&'a str> {
         let by_turn = || controllers.get(self.turn.checked_rem(controllers.len())?);
         self.leader.as_ref().or_else(by_turn).map(String::as_str)
     }
 
-    /// Whoever was asked leads.
+    /// Records that the selected controller responded as the leader.
     pub fn answered(&mut self) {
         self.vain = 0;
     }
 
-    /// Whoever was asked names another. That one is asked at once, unless they go on like this.
+    /// Records a redirect to `leader`, and returns the delay. It is zero unless the redirects keep repeating.
     pub fn redirected(&mut self, leader: String) -> Duration {
         self.leader = Some(leader);
         self.vain = self.vain.saturating_add(1);
         if self.vain > 2 { self.pause() } else { Duration::ZERO }
     }
 
-    /// No answer, or one that is of no use: the next controller is asked after the time returned.
+    /// Records a missing or unusable response, and returns the delay before trying the next controller.
     pub fn failed(&mut self) -> Duration {
-        // A controller that names an unreachable leader would name it again, so its turn ends too.
+        // A controller that redirected to an unreachable leader would do so again, so skip it too.
         let leader_had_responded = self.leader.take().is_some() && self.vain == 0;
         if !leader_had_responded {
             self.turn = self.turn.wrapping_add(1);
@@ -68,6 +68,7 @@ mod tests {
                 route.failed()
             })
             .collect();
+
         assert_eq!(asked[..4], ["a", "b", "c", "a"]);
         assert!(pauses.is_sorted());
         assert_eq!((pauses[0], pauses[8]), (FIRST, LONGEST));
@@ -79,6 +80,7 @@ mod tests {
         let mut route = Route::default();
         assert_eq!(route.redirected("c".to_owned()), Duration::ZERO);
         assert_eq!(route.next(&controllers()), Some("c"));
+
         route.answered();
         assert_eq!(route.failed(), FIRST);
         assert_eq!(route.next(&controllers()), Some("a"));

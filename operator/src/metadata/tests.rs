@@ -1,4 +1,4 @@
-//! What is done with what an observer has, without a network.
+//! Tests how an observer's image is published, without a network.
 
 use super::*;
 use futures::{FutureExt, StreamExt};
@@ -17,7 +17,7 @@ fn key() -> ClusterKey {
     ClusterKey { namespace: "shop".into(), name: "demo".into() }
 }
 
-/// A cluster that is followed, though nobody answers, and somebody who has read its log so far.
+/// A followed cluster with an unreachable controller, and an observer that the test feeds directly.
 struct World {
     metadata: Metadata,
     observer: Observer,
@@ -35,12 +35,13 @@ impl World {
         Arc::clone(&self.metadata.clusters.lock()[&key()].cluster)
     }
 
-    /// The leader sends a record, which is committed.
+    /// Delivers a committed record from the leader.
     fn committed(&mut self, record: impl Into<MetadataRecord>) {
         let value = record.into().at(MetadataVersion::LATEST).encode().unwrap();
         let mut batch = BatchBuilder::new(self.next).leader_epoch(1);
         batch.push(Record { timestamp: 0, key: None, value: Some(value), headers: Vec::new() });
         self.next += 1;
+
         let partition = PartitionData {
             high_watermark: self.next,
             records: Some(Records::from(batch.build())),
@@ -49,6 +50,7 @@ impl World {
         let topic =
             FetchableTopicResponse { partitions: vec![partition], ..FetchableTopicResponse::default() };
         let response = FetchResponse { responses: vec![topic], ..FetchResponse::default() };
+
         let heard = self.observer.receive(QuorumResponse::Fetch(Box::new(response))).unwrap();
         assert_eq!(heard, FetchOutcome::Current);
         self.cluster().confirm(&self.observer, "first:9090");
@@ -67,17 +69,21 @@ async fn a_change_calls_once_after_a_moment_and_an_offset_does_not() {
     let mut ours = Box::pin(world.metadata.changes(Some("shop")));
     let mut others = Box::pin(world.metadata.changes(Some("elsewhere")));
     let mut all = Box::pin(world.metadata.changes(None));
+
     world.topic("a");
     world.topic("b");
     assert_eq!(ours.next().await, Some(key()));
     assert_eq!(all.next().await, Some(key()));
+
     let began = Instant::now();
     world.topic("c");
     assert_eq!(ours.next().await, Some(key()));
     assert!(began.elapsed() >= TOPICS_DEBOUNCE, "a new topic can wait");
+
     world.committed(RegisterBrokerRecord::default());
     assert_eq!(ours.next().await, Some(key()));
     assert!(began.elapsed() < TOPICS_DEBOUNCE + DEBOUNCE * 2, "a new broker cannot");
+
     world.committed(NoOpRecord::default());
     tokio::time::sleep(DEBOUNCE * 2).await;
     assert_eq!(ours.next().now_or_never(), None);
@@ -89,10 +95,12 @@ async fn a_change_calls_once_after_a_moment_and_an_offset_does_not() {
 async fn what_nobody_has_confirmed_for_long_is_not_known_until_somebody_does() {
     let mut world = World::new();
     assert_eq!(world.metadata.image(&key()), None);
+
     world.topic("a");
     let mut changes = Box::pin(world.metadata.changes(None));
     tokio::time::advance(STALE).await;
     assert_eq!(world.metadata.image(&key()), None);
+
     world.committed(NoOpRecord::default());
     assert!(world.metadata.image(&key()).is_some());
     assert_eq!(changes.next().await, Some(key()), "whoever waited for it goes on");
@@ -104,8 +112,10 @@ async fn the_active_controller_is_the_last_one_that_confirmed_the_metadata() {
     let observer = Observer::new("id".into(), 0);
     metadata.know_from(&key(), MetadataImage::default(), "first:9090".into());
     let cluster = Arc::clone(&metadata.clusters.lock()[&key()].cluster);
+
     cluster.confirm(&observer, "second:9090");
     assert_eq!(metadata.active_controller(&key()).as_deref(), Some("second:9090"));
+
     tokio::time::advance(STALE).await;
     assert_eq!(metadata.active_controller(&key()), None);
 }
@@ -114,11 +124,14 @@ async fn the_active_controller_is_the_last_one_that_confirmed_the_metadata() {
 async fn another_cluster_of_the_name_is_another_cluster() {
     let mut world = World::new();
     world.topic("a");
+
     world.metadata.follow(&key(), "id", vec!["127.0.0.1:2".into()], Security::default());
     assert!(world.metadata.image(&key()).is_some());
     assert_eq!(world.cluster().controllers(), ["127.0.0.1:2"]);
+
     world.metadata.follow(&key(), "other", vec!["127.0.0.1:1".into()], Security::default());
     assert_eq!(world.metadata.image(&key()), None);
+
     world.metadata.follow(&key(), "other", Vec::new(), Security::default());
     assert!(world.metadata.clusters.lock().is_empty());
 }
@@ -129,10 +142,12 @@ async fn a_cluster_over_the_memory_budget_is_dropped_until_it_fits() {
     for name in ["a", "b", "c"] {
         world.topic(name);
     }
+
     let gives_up = |limit| world.cluster().give_up_if_too_large(&world.observer, limit);
     assert!(!gives_up(None) && !gives_up(Some(6_000)) && world.metadata.image(&key()).is_some());
     assert!(gives_up(Some(4_000)));
     assert!(world.metadata.is_too_large(&key()) && world.metadata.image(&key()).is_none());
+
     world.committed(NoOpRecord::default());
     assert!(!world.metadata.is_too_large(&key()));
 }

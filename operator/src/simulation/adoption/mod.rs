@@ -79,6 +79,7 @@ impl AdoptionRun {
             kraft_version: Cell::default(),
             output: RefCell::default(),
         };
+
         run.sleep(40);
         run.world
             .lock()
@@ -112,6 +113,7 @@ impl AdoptionRun {
         let kafka = world.kafka().unwrap();
         let pods = world.store.list(PODS, NAMESPACE);
         let require = |holds: bool, violation: &str| if holds { Ok(()) } else { Err(violation.to_owned()) };
+
         let claims: Vec<_> = pods.iter().flat_map(|it| claims_of(it)).collect();
         require(BTreeSet::from_iter(&claims).len() == claims.len(), "two pods have the same PVC")?;
         require(kafka.nodes.values().filter(|it| it.is_ready).count() >= 2, "two nodes are down")?;
@@ -119,6 +121,7 @@ impl AdoptionRun {
             kafka.partitions().all(|(_, _, it)| it.isr.len() >= 2),
             "a partition is below its minimum ISR",
         )?;
+
         let is_dynamic =
             kafka.image.configs.default_broker().get("log.retention.ms").is_some_and(|it| &**it == "-1");
         for config in kafka.nodes.values().map(|it| &it.config) {
@@ -140,6 +143,7 @@ impl AdoptionRun {
                 "a node admits anonymous nodes",
             )?;
         }
+
         let bootstrap = world.store.get(&key(SERVICES, "old-bootstrap")).unwrap();
         let selector = bootstrap["spec"]["selector"].as_object().unwrap();
         let serves = pods.iter().any(|pod| {
@@ -164,6 +168,7 @@ impl AdoptionRun {
                 plan
             }
         };
+
         let procedure = Procedure { platform: self, plan: &plan, timing: Timing { timeout: 300, settle: 0 } };
         match command {
             Command::Adopt => procedure.adopt(usize::MAX).map(drop),
@@ -240,6 +245,7 @@ fn adoption_rollback_and_commit_survive_a_crash_after_every_write() {
             let run = AdoptionRun::new(kind, 1);
             run.crashes_operator.set(true);
             let before = run.objects();
+
             assert!(run.complete(Command::Adopt, 1) > 25);
             assert!(run.complete(Command::RollBack, 1) > 20);
             run.assert_restored(&before);
@@ -247,6 +253,7 @@ fn adoption_rollback_and_commit_survive_a_crash_after_every_write() {
                 // It has no CAs to import, so the next KafkaCluster generates its own.
                 run.world.lock().ledger.secrets.retain(|name, _| !name.ends_with("-ca"));
             }
+
             run.complete(Command::Adopt, usize::MAX);
             assert!(run.complete(Command::Commit, 1) > 5);
             assert!(
@@ -263,6 +270,7 @@ fn an_interrupted_adoption_can_be_rolled_back() {
         on_large_stack(|| {
             let run = AdoptionRun::new(kind, writes as u64);
             let before = run.objects();
+
             drop(run.attempt(Command::Adopt, writes));
             run.complete(Command::RollBack, usize::MAX);
             run.assert_restored(&before);
@@ -278,6 +286,7 @@ fn a_node_that_does_not_start_is_given_back() {
             run.attempt(Command::Adopt, 1).unwrap_err();
         }
         run.edit(|spec| spec["image"] = json!(MISSING_IMAGE));
+
         let error = run.attempt(Command::Adopt, usize::MAX).unwrap_err().to_string();
         assert!(error.starts_with("node 2 was given back") && error.contains("ImagePullBackOff"), "{error}");
         assert_eq!(run.world.lock().kafka().unwrap().serving().count(), 3);
@@ -293,6 +302,7 @@ fn an_adopted_cluster_keeps_its_users_scales_and_renews_its_ca_with_the_same_key
         run.complete(Command::Adopt, usize::MAX);
         run.complete(Command::Commit, usize::MAX);
         assert_eq!(run.secret_value("ada", "password"), source::PASSWORD);
+
         run.edit(|spec| spec["nodePools"][0]["replicas"] = json!(4));
         for _ in 0..15 {
             run.sleep(330);
@@ -300,6 +310,7 @@ fn an_adopted_cluster_keeps_its_users_scales_and_renews_its_ca_with_the_same_key
             run.world.lock().check_certificates();
         }
         run.sleep(1);
+
         assert!(ca().public_key == before.public_key && ca().not_after > crate::clock::now());
         let world = run.world.lock();
         assert_eq!(world.kafka().unwrap().live_voters(), [0, 1, 2, 3]);

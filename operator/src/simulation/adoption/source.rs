@@ -88,6 +88,7 @@ pub fn properties(kind: SourceKind, layout: NodeLayout, id: i32) -> String {
     let next = port + 1;
     let voters = [0, 1, 2].map(|id| format!("{id}@{}:{port}", host(id))).join(",");
     let login = r#"plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="n" password="p" user_n="p";"#;
+
     let mut lines = vec![
         format!(
             "node.id={id}\nprocess.roles=broker,controller\nlog.dirs=/disk/log-{id}\nlog.retention.ms=-1"
@@ -101,6 +102,7 @@ pub fn properties(kind: SourceKind, layout: NodeLayout, id: i32) -> String {
         format!("inter.broker.listener.name={replication}\ncontroller.listener.names={controller}"),
         format!("listener.name.{}.sasl.enabled.mechanisms=SCRAM-SHA-512", client.to_lowercase()),
     ];
+
     if kind == SourceKind::Bitnami {
         lines.extend(
             ["enabled.mechanisms", "mechanism.controller.protocol", "mechanism.inter.broker.protocol"]
@@ -112,6 +114,7 @@ pub fn properties(kind: SourceKind, layout: NodeLayout, id: i32) -> String {
             .push("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned());
         lines.push("super.users=User:CN=old-kafka,O=io.strimzi".to_owned());
     }
+
     if layout == NodeLayout::Dedicated { with_one_role(&lines.join("\n"), id) } else { lines.join("\n") }
 }
 
@@ -141,6 +144,7 @@ fn pod(kind: SourceKind, id: i32) -> Value {
         "volumeMounts": [{"name": "data", "mountPath": "/disk"}]});
     let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": format!("data-{name}")}},
         {"name": "config", "configMap": {"name": name}}, {"name": "keys", "secret": {"secretName": name}}]);
+
     json!({"metadata": {"name": name, "labels": labels}, "status": {"phase": "Pending"},
         "spec": {"subdomain": "old-headless", "containers": [container], "volumes": volumes}})
 }
@@ -154,6 +158,7 @@ fn authority(name: &str) -> CertificateAuthority {
     [params.not_before, params.not_after] = [-1, 365].map(|days| {
         time::OffsetDateTime::from_unix_timestamp(clock::now().as_second() + days * DAY).unwrap()
     });
+
     CertificateAuthority::lone(
         Signer::read(&params.self_signed(&key).unwrap().pem(), &key.serialize_pem()).unwrap(),
     )
@@ -235,6 +240,7 @@ impl World {
         let ca = authority("cluster-ca");
         let voters = [0, 1, 2].map(|id| format!("{id}@{}:9090:{}", host(id), ids::random())).join(",");
         let nodes = if layout == NodeLayout::Dedicated { MAX_NODES } else { 3 };
+
         for id in 0..nodes {
             let name = pod_name(id);
             let directory = if id < 3 { kafka.bootstrap(&voters, id) } else { ids::random() };
@@ -249,6 +255,7 @@ impl World {
             // The model has no traffic between nodes, and so needs no keystores.
             let file = properties(kind, layout, id).replace(":SSL", ":PLAINTEXT");
             self.add(CONFIG_MAPS, &name, json!({"data": {"server.properties": file}}));
+
             let wanted = Wanted {
                 subject: name.clone(),
                 organization: None,
@@ -261,10 +268,12 @@ impl World {
             self.add_secret(&name, &[(&format!("{name}.crt"), &signed.certificate)]);
             self.add_service(kind, &name, &pod(kind, id)["metadata"]["labels"]);
         }
+
         self.clusters.insert(CLUSTER_ID.to_owned(), kafka);
         ["old-headless", "old-bootstrap"]
             .into_iter()
             .for_each(|it| self.add_service(kind, it, &labels(kind)));
+
         let metadata = metadata(kind);
         if kind == SourceKind::Bitnami {
             self.add(SECRETS, "old-passwords", json!({"metadata": metadata}));
@@ -277,6 +286,7 @@ impl World {
             }
             return self.add(SETS, "old-main", json!({"metadata": metadata, "spec": spec}));
         }
+
         for (name, ca) in [("old-cluster-ca", ca), ("old-clients-ca", authority("clients-ca"))] {
             self.add_secret(name, &[("ca.key", &ca.current.key)]);
             self.add_secret(&format!("{name}-cert"), &[("ca.crt", &ca.current.certificate)]);
@@ -317,6 +327,7 @@ impl World {
                 )
                 .unwrap();
         }
+
         for id in 0..MAX_NODES {
             let set = [SETS, POD_SETS].into_iter().find_map(|it| self.store.get(&key(it, workload(id))));
             let spec = set.map(|it| it["spec"].clone()).unwrap_or_default();
@@ -334,6 +345,7 @@ impl World {
                 _ => {}
             }
         }
+
         for service in
             self.store.list(SERVICES, NAMESPACE).iter().filter(|it| text(&it["spec"]["clusterIP"]).is_empty())
         {

@@ -49,10 +49,10 @@ impl From<&Node> for KubeNode {
             addresses: addresses.map(|a| (a.type_.clone(), a.address.clone())).collect(),
             is_emptied: spec.and_then(|s| s.unschedulable) == Some(true)
                 || taints.any(|taint| taint.key == GOES),
-            is_away: conditions.any(|it| it.type_ == "Ready" && it.status != "True"),
+            is_away: conditions.any(|condition| condition.type_ == "Ready" && condition.status != "True"),
             zone: node.labels().get(TopologyKey::Zone.as_str()).cloned(),
             region: node.labels().get(TopologyKey::Region.as_str()).cloned(),
-            pod_subnets: pod_cidrs.filter_map(|it| it.parse().ok()).collect(),
+            pod_subnets: pod_cidrs.filter_map(|cidr| cidr.parse().ok()).collect(),
         }
     }
 }
@@ -60,25 +60,25 @@ impl From<&Node> for KubeNode {
 impl KubeNodes {
     /// The addresses of a Kubernetes node.
     pub fn of(&self, kube_node: &str) -> Option<&[(String, String)]> {
-        self.0.get(kube_node).map(|it| it.addresses.as_slice())
+        self.0.get(kube_node).map(|node| node.addresses.as_slice())
     }
 
     /// Whether a Kubernetes node is being drained: it is cordoned, which `kubectl drain` does first, or about
     /// to be removed.
     pub fn is_emptied(&self, kube_node: &str) -> bool {
-        self.0.get(kube_node).is_some_and(|it| it.is_emptied)
+        self.0.get(kube_node).is_some_and(|node| node.is_emptied)
     }
 
     /// Whether a Kubernetes node's `Ready` condition is `False` or `Unknown`.
     pub fn is_away(&self, kube_node: &str) -> bool {
-        self.0.get(kube_node).is_some_and(|it| it.is_away)
+        self.0.get(kube_node).is_some_and(|node| node.is_away)
     }
 
     /// The rack and the pod CIDRs of each Kubernetes node that has the label `key`.
     pub fn pod_subnets(&self, key: TopologyKey) -> impl Iterator<Item = (&str, &[IpNet])> {
         self.0.values().filter_map(move |node| {
             let rack = if key == TopologyKey::Zone { &node.zone } else { &node.region };
-            Some((rack.as_deref().filter(|it| !it.is_empty())?, node.pod_subnets.as_slice()))
+            Some((rack.as_deref().filter(|label| !label.is_empty())?, node.pod_subnets.as_slice()))
         })
     }
 
@@ -112,7 +112,7 @@ impl Watched {
     /// nodes.
     pub async fn now(&self) -> Option<KubeNodes> {
         let mut known = self.0.clone();
-        match known.wait_for(|known| *known != Known::NotYet).await.as_deref() {
+        match known.wait_for(|state| *state != Known::NotYet).await.as_deref() {
             Ok(Known::All(kube_nodes)) => Some(kube_nodes.clone()),
             _ => None,
         }
@@ -142,7 +142,7 @@ pub fn watch(client: &Client, stop: CancellationToken) -> (Watched, impl Future<
     (Watched(receiver), run)
 }
 
-async fn follow(api: Api<Node>, known: &watch::Sender<Known>) {
+async fn follow(api: Api<Node>, sender: &watch::Sender<Known>) {
     // Check the permission first. Without it, the watcher would retry forever and never yield a result.
     while let Err(error) = api.list(&ListParams::default().limit(1)).await {
         let is_forbidden = matches!(&error, kube::Error::Api(status) if status.code == 403);
@@ -152,9 +152,9 @@ async fn follow(api: Api<Node>, known: &watch::Sender<Known>) {
             continue;
         }
 
-        let is_news =
-            known.send_if_modified(|now| std::mem::replace(now, Known::Forbidden) != Known::Forbidden);
-        if is_news {
+        let has_changed =
+            sender.send_if_modified(|state| std::mem::replace(state, Known::Forbidden) != Known::Forbidden);
+        if has_changed {
             tracing::info!(
                 "no permission to list Kubernetes nodes: nodeport listeners advertise internal IPs"
             );
@@ -163,28 +163,28 @@ async fn follow(api: Api<Node>, known: &watch::Sender<Known>) {
     }
 
     let mut events = watcher(api, watcher::Config::default().page_size(100)).default_backoff().boxed();
-    let mut anew = KubeNodes::default();
+    let mut relisted = KubeNodes::default();
     while let Some(event) = events.next().await {
         match event {
-            Ok(watcher::Event::Init) => anew = KubeNodes::default(),
-            Ok(watcher::Event::InitApply(node)) => anew = anew.with(&node),
-            Ok(watcher::Event::InitDone) => put(known, |_| std::mem::take(&mut anew)),
-            Ok(watcher::Event::Apply(node)) => put(known, |now| now.with(&node)),
-            Ok(watcher::Event::Delete(node)) => put(known, |now| now.without(&node.name_any())),
+            Ok(watcher::Event::Init) => relisted = KubeNodes::default(),
+            Ok(watcher::Event::InitApply(node)) => relisted = relisted.with(&node),
+            Ok(watcher::Event::InitDone) => put(sender, |_| std::mem::take(&mut relisted)),
+            Ok(watcher::Event::Apply(node)) => put(sender, |nodes| nodes.with(&node)),
+            Ok(watcher::Event::Delete(node)) => put(sender, |nodes| nodes.without(&node.name_any())),
             Err(error) => tracing::debug!(%error, "watch of Kubernetes nodes failed; will retry"),
         }
     }
 }
 
 /// Applies `change`, and notifies receivers only if the state differs.
-fn put(known: &watch::Sender<Known>, change: impl FnOnce(&KubeNodes) -> KubeNodes) {
-    known.send_if_modified(|now| {
-        let next = Known::All(match now {
+fn put(sender: &watch::Sender<Known>, change: impl FnOnce(&KubeNodes) -> KubeNodes) {
+    sender.send_if_modified(|state| {
+        let next = Known::All(match state {
             Known::All(kube_nodes) => change(kube_nodes),
             _ => change(&KubeNodes::default()),
         });
-        let is_new = *now != next;
-        *now = next;
+        let is_new = *state != next;
+        *state = next;
         is_new
     });
 }
@@ -231,21 +231,21 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_addresses_is_told_and_nothing_else() {
+    fn notifies_only_of_actual_changes() {
         let (sender, mut receiver) = watch::channel(Known::NotYet);
-        let mut is_told = |change: &dyn Fn(&KubeNodes) -> KubeNodes| {
+        let mut notifies = |change: &dyn Fn(&KubeNodes) -> KubeNodes| {
             put(&sender, change);
-            let told = receiver.has_changed().unwrap();
+            let has_changed = receiver.has_changed().unwrap();
             receiver.mark_unchanged();
-            told
+            has_changed
         };
 
-        assert!(is_told(&|_| KubeNodes::default()), "that they may be read");
-        assert!(is_told(&|now| now.with(&node("a", "10.0.0.1"))));
-        assert!(!is_told(&|now| now.with(&node("a", "10.0.0.1"))), "a heartbeat");
-        assert!(is_told(&|now| now.with(&node("a", "10.0.0.2"))));
-        assert!(!is_told(&|now| now.without("b")));
-        assert!(is_told(&|now| now.without("a")));
+        assert!(notifies(&|_| KubeNodes::default()), "the initial list");
+        assert!(notifies(&|now| now.with(&node("a", "10.0.0.1"))));
+        assert!(!notifies(&|now| now.with(&node("a", "10.0.0.1"))), "a heartbeat");
+        assert!(notifies(&|now| now.with(&node("a", "10.0.0.2"))));
+        assert!(!notifies(&|now| now.without("b")));
+        assert!(notifies(&|now| now.without("a")));
         assert_eq!(
             *sender.borrow(),
             Known::All(KubeNodes::default().with(&node("a", "10.0.0.2")).without("a"))
@@ -253,27 +253,27 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_is_emptied_that_is_cordoned_or_about_to_be_removed() {
-        let is_emptied = |spec: serde_json::Value| {
+    fn cordoned_or_disrupted_node_is_draining() {
+        let is_draining = |spec: serde_json::Value| {
             let node = serde_json::from_value(json!({"metadata": {"name": "a"}, "spec": spec})).unwrap();
             KubeNodes::default().with(&node).is_emptied("a")
         };
         let tainted = |key: &str| json!({"taints": [{"key": key, "effect": "NoSchedule"}]});
 
-        assert!(is_emptied(json!({"unschedulable": true})));
-        assert!(is_emptied(tainted("karpenter.sh/disrupted")));
-        assert!(!is_emptied(json!({})));
-        assert!(!is_emptied(tainted("for-databases-only")));
+        assert!(is_draining(json!({"unschedulable": true})));
+        assert!(is_draining(tainted("karpenter.sh/disrupted")));
+        assert!(!is_draining(json!({})));
+        assert!(!is_draining(tainted("for-databases-only")));
         assert!(!KubeNodes::default().is_emptied("a"));
     }
 
     #[test]
-    fn a_machine_is_away_that_kubernetes_does_not_hear_of() {
-        let is_away = |ready: &str| {
+    fn node_is_not_ready_if_its_condition_is_false_or_unknown() {
+        let is_not_ready = |ready: &str| {
             let status = json!({"conditions": [{"type": "DiskPressure", "status": "False"}, {"type": "Ready", "status": ready}]});
             let node = serde_json::from_value(json!({"metadata": {"name": "a"}, "status": status})).unwrap();
             KubeNodes::default().with(&node).is_away("a")
         };
-        assert_eq!(["True", "Unknown", "False"].map(is_away), [false, true, true]);
+        assert_eq!(["True", "Unknown", "False"].map(is_not_ready), [false, true, true]);
     }
 }

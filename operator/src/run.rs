@@ -124,7 +124,7 @@ where
 
     let metrics = Arc::new(Metrics::default());
     let warm = Arc::new(AtomicBool::new(false));
-    let (kube_nodes, watching) = kube_nodes::watch(&client, stop.clone());
+    let (kube_nodes, node_watch) = kube_nodes::watch(&client, stop.clone());
     let clusters = ClusterStates::default();
     let context = Arc::new(Context {
         writer: Writer::new(client.clone(), leadership.clone(), Arc::clone(&metrics)),
@@ -153,17 +153,17 @@ where
     };
 
     // Release the Lease last, because this instance may write until the controllers have stopped.
-    let rested = CancellationToken::new();
-    let lease = tokio::spawn(keeper.run(rested.clone()));
+    let controllers_stopped = CancellationToken::new();
+    let lease = tokio::spawn(keeper.run(controllers_stopped.clone()));
     let http = tokio::spawn(serve(health, Arc::clone(&context)));
     let controllers = controllers(&context, options, &leadership, &warm, stop);
     tokio::select! {
         biased;
-        _ = future::join(controllers, watching) => {}
+        _ = future::join(controllers, node_watch) => {}
         result = http => result?.with_context(|| format!("failed to serve HTTP on {}", options.http))?,
     }
 
-    rested.cancel();
+    controllers_stopped.cancel();
     lease.await?;
     Ok(())
 }
@@ -180,8 +180,8 @@ async fn client() -> anyhow::Result<Client> {
 
 /// Times out requests to an unresponsive API server. Watches are unaffected, because their response headers
 /// arrive immediately.
-pub(crate) async fn in_time<T>(answer: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
-    tokio::time::timeout(REQUEST, answer).await.unwrap_or_else(|late| Err(late.into()))
+pub(crate) async fn in_time<T>(response: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
+    tokio::time::timeout(REQUEST, response).await.unwrap_or_else(|elapsed| Err(elapsed.into()))
 }
 
 /// Runs all controllers until `stop`, and waits for work in progress to finish.
@@ -196,18 +196,23 @@ async fn controllers(
     let client = context.writer.client();
     let mut clusters = Vec::new();
     let mut runs = Vec::new();
-    let mut marking = Vec::new();
+    let mut volume_markers = Vec::new();
     for scope in &scopes {
         let namespace = scope.map(str::to_owned);
-        marking.push(volumes::marks::run(Arc::clone(context), namespace, leadership.clone(), stop.clone()));
-        let again = stream::select(taking_over(leadership), context.kube_nodes.changes());
-        let (store, run) = controller::run(Arc::clone(context), *scope, again, stop.clone());
+        volume_markers.push(volumes::marks::run(
+            Arc::clone(context),
+            namespace,
+            leadership.clone(),
+            stop.clone(),
+        ));
+        let reconcile_all = stream::select(taking_over(leadership), context.kube_nodes.changes());
+        let (store, run) = controller::run(Arc::clone(context), *scope, reconcile_all, stop.clone());
         clusters.push(store);
         runs.push(run);
     }
     context.metrics.clusters.are_in(clusters.clone());
 
-    let watches = Watches::new(client.clone(), scopes.iter().map(|it| it.map(str::to_owned)).collect());
+    let watches = Watches::new(client.clone(), scopes.iter().map(|scope| scope.map(str::to_owned)).collect());
     let topics = topic::controller::run(
         Arc::clone(context),
         clusters.clone(),
@@ -216,18 +221,19 @@ async fn controllers(
         Arc::clone(warm),
         stop.clone(),
     );
-    let looked_after: Vec<_> = scopes.iter().map(|it| it.map(str::to_owned)).collect();
+    let namespaces: Vec<_> = scopes.iter().map(|scope| scope.map(str::to_owned)).collect();
     let users = user::controller::run(
         Arc::clone(context),
         clusters.clone(),
-        looked_after.clone(),
+        namespaces.clone(),
         leadership.clone(),
         stop.clone(),
     );
     let tenants =
-        tenant::controller::run(Arc::clone(context), clusters.clone(), looked_after.clone(), stop.clone());
-    let filling = volumes::filling::run(Arc::clone(context), clusters, stop.clone());
-    let telling = unwatched::run(Arc::clone(context), looked_after, leadership.clone(), stop.clone());
+        tenant::controller::run(Arc::clone(context), clusters.clone(), namespaces.clone(), stop.clone());
+    let disk_monitor = volumes::filling::run(Arc::clone(context), clusters, stop.clone());
+    let unwatched_reporter =
+        unwatched::run(Arc::clone(context), namespaces, leadership.clone(), stop.clone());
     let secrets = scopes.iter().map(|scope| secret_watch::run(Arc::clone(context), *scope, stop.clone()));
     let stores = scopes.iter().map(|scope| store_watch::run(Arc::clone(context), *scope, stop.clone()));
 
@@ -236,7 +242,13 @@ async fn controllers(
         future::join_all(stores),
         future::join_all(secrets),
         broker_stats::run(Arc::clone(context), stop.clone()),
-        future::join5(future::join_all(runs), topics, filling, future::join_all(marking), telling),
+        future::join5(
+            future::join_all(runs),
+            topics,
+            disk_monitor,
+            future::join_all(volume_markers),
+            unwatched_reporter,
+        ),
     )
     .await;
 }
@@ -284,13 +296,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_namespace_is_watched_once_and_all_where_none_is_named() {
-        let of = |names: &[&str]| {
+    fn deduplicates_namespaces_and_defaults_to_all() {
+        let scopes_of = |names: &[&str]| {
             let names: Vec<_> = names.iter().map(|n| (*n).to_owned()).collect();
             scopes(&names).into_iter().map(|n| n.map(str::to_owned)).collect::<Vec<_>>()
         };
-        assert_eq!(of(&[]), [None]);
-        assert_eq!(of(&[""]), [None], "an empty variable");
-        assert_eq!(of(&["b", " a", "b", ""]), [Some("a".to_owned()), Some("b".to_owned())]);
+        assert_eq!(scopes_of(&[]), [None]);
+        assert_eq!(scopes_of(&[""]), [None], "an empty variable");
+        assert_eq!(scopes_of(&["b", " a", "b", ""]), [Some("a".to_owned()), Some("b".to_owned())]);
     }
 }

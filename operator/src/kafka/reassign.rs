@@ -91,12 +91,12 @@ impl Admin {
 
         let response = self.change(&request).await?;
         KafkaError::check(response.error_code, response.error_message.as_ref())?;
-        for (topic, it) in
+        for (topic, partition) in
             response.responses.iter().flat_map(|t| t.partitions.iter().map(move |p| (&t.name, p)))
         {
-            if it.error_code != ErrorCode::NoReassignmentInProgress.code() {
-                KafkaError::check(it.error_code, it.error_message.as_ref())
-                    .map_err(|e| e.about(&format!("{topic}-{}", it.partition_index)))?;
+            if partition.error_code != ErrorCode::NoReassignmentInProgress.code() {
+                KafkaError::check(partition.error_code, partition.error_message.as_ref())
+                    .map_err(|e| e.about(&format!("{topic}-{}", partition.partition_index)))?;
             }
         }
         Ok(())

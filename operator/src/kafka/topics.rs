@@ -47,9 +47,9 @@ impl Admin {
         };
 
         let response = self.change(&request).await?;
-        let result = |it: CreatableTopicResult| {
-            let result = KafkaError::check(it.error_code, it.error_message.as_ref());
-            (it.name, result)
+        let result = |topic: CreatableTopicResult| {
+            let result = KafkaError::check(topic.error_code, topic.error_message.as_ref());
+            (topic.name, result)
         };
         Ok(response.topics.into_iter().map(result).collect())
     }
@@ -73,9 +73,9 @@ impl Admin {
         };
 
         let response = self.change(&request).await?;
-        let result = |it: CreatePartitionsTopicResult| {
-            let result = KafkaError::check(it.error_code, it.error_message.as_ref());
-            (it.name, result)
+        let result = |entry: CreatePartitionsTopicResult| {
+            let result = KafkaError::check(entry.error_code, entry.error_message.as_ref());
+            (entry.name, result)
         };
         Ok(response.results.into_iter().map(result).collect())
     }
@@ -97,12 +97,12 @@ impl Admin {
         };
 
         let response = self.change(&request).await?;
-        let result = |it: DeletableTopicResult| {
-            let result = match KafkaError::check(it.error_code, it.error_message.as_ref()) {
+        let result = |entry: DeletableTopicResult| {
+            let result = match KafkaError::check(entry.error_code, entry.error_message.as_ref()) {
                 Err(error) if error.code() == Some(ErrorCode::UnknownTopicId) => Ok(()),
                 result => result,
             };
-            (it.topic_id, result)
+            (entry.topic_id, result)
         };
         Ok(response.responses.into_iter().map(result).collect())
     }

@@ -23,17 +23,18 @@ impl Admin {
         let listed = self.send(&request).await?;
         KafkaError::check(listed.error_code, None)?;
 
-        let transactional_ids = listed.transaction_states.into_iter().map(|it| it.transactional_id).collect();
+        let transactional_ids =
+            listed.transaction_states.into_iter().map(|state| state.transactional_id).collect();
         let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
-        let mut found = Vec::new();
+        let mut partitions = Vec::new();
         for transaction in self.send(&request).await?.transaction_states {
             KafkaError::check(transaction.error_code, None)?;
             for topic in transaction.topics {
                 let enlisted =
                     |partition: &i32| (transaction.producer_id, topic.topic.to_string(), *partition);
-                found.extend(topic.partitions.iter().map(enlisted));
+                partitions.extend(topic.partitions.iter().map(enlisted));
             }
         }
-        Ok(found)
+        Ok(partitions)
     }
 }

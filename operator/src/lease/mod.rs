@@ -144,13 +144,13 @@ impl Leadership {
 
     /// Waits until leadership expires, taking renewals into account.
     pub async fn ended(&self) {
-        let mut hold = self.0.clone();
+        let mut expiry = self.0.clone();
         loop {
-            let until = *hold.borrow_and_update();
+            let until = *expiry.borrow_and_update();
             let Some(until) = until.filter(|until| Instant::now() < *until) else { return };
 
             let renewed = async {
-                if hold.changed().await.is_err() {
+                if expiry.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
             };
@@ -187,11 +187,11 @@ pub struct Keeper {
 impl Keeper {
     /// For the Lease `name` in `namespace`, as `identity`.
     pub fn new(client: Client, namespace: &str, name: &str, identity: &str) -> (Self, Leadership) {
-        let (hold, receiver) = watch::channel(None);
+        let (expiry, receiver) = watch::channel(None);
         let api = Api::namespaced(client, namespace);
         let election = Election::new(identity);
         let keeper =
-            Self { api, name: name.to_owned(), election, hold, epoch: Instant::now(), written: None };
+            Self { api, name: name.to_owned(), election, hold: expiry, epoch: Instant::now(), written: None };
         (keeper, Leadership(receiver))
     }
 
@@ -236,7 +236,7 @@ impl Keeper {
 
         // A renewal does not wake waiters: the channel would wake them in random order, which a simulation
         // cannot replay. They read the new expiry when the old one passes.
-        self.hold.send_if_modified(|hold| std::mem::replace(hold, until).is_some() != until.is_some());
+        self.hold.send_if_modified(|expiry| std::mem::replace(expiry, until).is_some() != until.is_some());
     }
 
     /// Returns whether this instance now holds the Lease. A write conflict means that another instance won,
@@ -255,9 +255,9 @@ impl Keeper {
 
     /// Writes the Lease, unless another instance holds it. Returns whether it was written.
     async fn claim(&mut self, lease: Option<Lease>) -> Result<bool, kube::Error> {
-        let step = self.election.step(lease.as_ref(), self.epoch.elapsed());
+        let action = self.election.step(lease.as_ref(), self.epoch.elapsed());
         let claim = self.election.claim(lease, &self.name, crate::clock::now());
-        let written = match step {
+        let written = match action {
             Step::Wait => return Ok(false),
             Step::Create => self.api.create(&PostParams::default(), &claim).await,
             Step::Write => self.api.replace(&self.name, &PostParams::default(), &claim).await,
@@ -269,7 +269,7 @@ impl Keeper {
                 Ok(true)
             }
             Err(kube::Error::Api(status))
-                if status.code == 409 || (status.code == 404 && step == Step::Write) =>
+                if status.code == 409 || (status.code == 404 && action == Step::Write) =>
             {
                 Ok(false)
             }

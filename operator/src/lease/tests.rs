@@ -19,7 +19,7 @@ const fn at(seconds: u64) -> Duration {
 }
 
 #[test]
-fn a_missing_free_or_own_lease_is_taken_at_once() {
+fn claims_a_missing_released_or_own_lease_immediately() {
     let mut election = Election::new("me");
     assert_eq!(election.step(None, at(0)), Step::Create);
     assert_eq!(election.step(Some(&lease("", "1")), at(0)), Step::Write);
@@ -27,7 +27,7 @@ fn a_missing_free_or_own_lease_is_taken_at_once() {
 }
 
 #[test]
-fn a_holder_that_renews_keeps_it_and_a_silent_one_loses_it() {
+fn takes_over_only_after_the_holder_stops_renewing() {
     let mut election = Election::new("me");
     for second in 0..60 {
         let version = second.to_string();
@@ -39,45 +39,45 @@ fn a_holder_that_renews_keeps_it_and_a_silent_one_loses_it() {
 }
 
 #[test]
-fn a_rival_waits_longer_than_a_hold_and_its_last_write_take() {
+fn lease_duration_exceeds_the_renew_deadline_plus_a_write() {
     assert!(LEASE > HOLD + WRITE);
 }
 
 #[test]
 fn a_transition_is_counted_once() {
     let election = Election::new("me");
-    let taken = election.claim(Some(lease("other", "1")), "x", Timestamp::UNIX_EPOCH);
-    let renewed = election.claim(Some(taken.clone()), "x", Timestamp::from_second(9).unwrap());
+    let acquired = election.claim(Some(lease("other", "1")), "x", Timestamp::UNIX_EPOCH);
+    let renewed = election.claim(Some(acquired.clone()), "x", Timestamp::from_second(9).unwrap());
 
-    for lease in [&taken, &renewed] {
+    for lease in [&acquired, &renewed] {
         let spec = lease.spec.as_ref().unwrap();
         assert_eq!((spec.holder_identity.as_deref(), spec.lease_transitions), (Some("me"), Some(4)));
     }
-    assert_eq!(renewed.spec.unwrap().acquire_time, taken.spec.unwrap().acquire_time);
+    assert_eq!(renewed.spec.unwrap().acquire_time, acquired.spec.unwrap().acquire_time);
 }
 
 #[test]
-fn a_hold_ends_by_itself() {
+fn leadership_expires_without_renewal() {
     assert_eq!(Leadership::lapsed().check(), Err(NotHeld));
     assert_eq!(Leadership::always().check(), Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hold_that_is_renewed_goes_on_and_ends_before_a_rival_begins() {
+async fn leadership_lasts_while_renewed_and_ends_before_a_takeover() {
     let server = Server::default();
-    let here = Arc::new(AtomicBool::new(true));
-    let there = Arc::new(AtomicBool::new(true));
-    let first = server.instance("first", &here);
+    let first_reachable = Arc::new(AtomicBool::new(true));
+    let second_reachable = Arc::new(AtomicBool::new(true));
+    let first = server.instance("first", &first_reachable);
     tokio::time::sleep(at(1)).await;
-    let mut second = server.instance("second", &there);
+    let mut second = server.instance("second", &second_reachable);
 
     let mut ended = std::pin::pin!(first.ended());
     assert!(tokio::time::timeout(LEASE * 4, &mut ended).await.is_err(), "it is renewed");
 
-    here.store(false, Ordering::SeqCst);
+    first_reachable.store(false, Ordering::SeqCst);
     tokio::select! {
         () = &mut ended => assert!(first.check().is_err()),
-        () = second.acquired() => panic!("two may write"),
+        () = second.acquired() => panic!("two leaders at once"),
     }
 }
 
@@ -153,47 +153,47 @@ fn refusal(code: u16) -> (u16, serde_json::Value) {
     (code, body)
 }
 
-async fn pass(time: Duration, mut each: impl FnMut(Instant)) {
+async fn pass(time: Duration, mut check: impl FnMut(Instant)) {
     let end = Instant::now() + time;
     while Instant::now() < end {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        each(Instant::now());
+        check(Instant::now());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_is_cut_off_has_stopped_before_the_next_one_starts() {
+async fn partitioned_leader_stops_writing_before_the_next_one_starts() {
     // Start the network partition at different points of the renewal period.
     for delay in (0..10).map(|part| Duration::from_millis(7_000 + 300 * part)) {
         let server = Server::default();
-        let here = Arc::new(AtomicBool::new(true));
-        let there = Arc::new(AtomicBool::new(true));
-        let first = server.instance("first", &here);
+        let first_reachable = Arc::new(AtomicBool::new(true));
+        let second_reachable = Arc::new(AtomicBool::new(true));
+        let first = server.instance("first", &first_reachable);
         tokio::time::sleep(Duration::from_millis(500)).await;
-        let second = server.instance("second", &there);
+        let second = server.instance("second", &second_reachable);
         pass(delay, |_| assert!(first.check().is_ok() && second.check().is_err())).await;
 
-        here.store(false, Ordering::SeqCst);
-        let cut = Instant::now();
-        let mut last = None;
-        let mut taken = None;
+        first_reachable.store(false, Ordering::SeqCst);
+        let partitioned_at = Instant::now();
+        let mut last_held = None;
+        let mut takeover = None;
         pass(at(40), |now| {
-            last = first.check().is_ok().then_some(now).or(last);
-            taken = taken.or(second.check().is_ok().then_some(now));
+            last_held = first.check().is_ok().then_some(now).or(last_held);
+            takeover = takeover.or(second.check().is_ok().then_some(now));
         })
         .await;
 
-        let last = last.unwrap();
-        let taken = taken.expect("the second one takes over");
+        let last_held = last_held.unwrap();
+        let takeover = takeover.expect("the second one takes over");
         assert!(
-            last + WRITE < taken,
-            "writes go on for {WRITE:?} after {:?}, taken over after {:?}",
-            last - cut,
-            taken - cut
+            last_held + WRITE < takeover,
+            "writes continue for {WRITE:?} after {:?}, taken over after {:?}",
+            last_held - partitioned_at,
+            takeover - partitioned_at
         );
-        assert!(taken - cut <= LEASE + 2 * PERIOD);
+        assert!(takeover - partitioned_at <= LEASE + 2 * PERIOD);
 
-        here.store(true, Ordering::SeqCst);
+        first_reachable.store(true, Ordering::SeqCst);
         pass(at(30), |_| assert!(first.check().is_err() && second.check().is_ok())).await;
     }
 }

@@ -62,17 +62,17 @@ fn start(libs: &Path, home: &Path, broker: u16, controller: u16) -> Node {
     Node(java(libs, &["kafka.Kafka", file]).spawn().unwrap())
 }
 
-async fn until(metadata: &Metadata, key: &ClusterKey, is_so: impl Fn(&MetadataImage) -> bool) {
-    let began = Instant::now();
-    while !metadata.image(key).is_some_and(|image| is_so(&image)) {
-        assert!(began.elapsed() < METADATA_TIMEOUT, "{:?}", metadata.image(key));
+async fn until(metadata: &Metadata, key: &ClusterKey, condition: impl Fn(&MetadataImage) -> bool) {
+    let started = Instant::now();
+    while !metadata.image(key).is_some_and(|image| condition(&image)) {
+        assert!(started.elapsed() < METADATA_TIMEOUT, "{:?}", metadata.image(key));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 #[tokio::test]
 #[ignore = "needs Java, and Kafka's jars in OTTLA_KAFKA_LIBS"]
-async fn what_apaches_controller_commits_is_known() {
+async fn follows_the_metadata_log_of_an_apache_kafka_controller() {
     let libs = std::env::var_os("OTTLA_KAFKA_LIBS").expect("OTTLA_KAFKA_LIBS names Kafka's jars");
     let home = tempfile::tempdir().unwrap();
     let broker = free_port();
@@ -100,7 +100,7 @@ async fn what_apaches_controller_commits_is_known() {
     let request =
         CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..CreateTopicsRequest::default() };
 
-    let answer = client.send(&request).await.unwrap();
-    assert_eq!(answer.topics.iter().map(|topic| topic.error_code).collect::<Vec<_>>(), [0]);
+    let response = client.send(&request).await.unwrap();
+    assert_eq!(response.topics.iter().map(|topic| topic.error_code).collect::<Vec<_>>(), [0]);
     until(&metadata, &key, |image| image.partition("orders", 2).is_some_and(|p| p.isr == [1])).await;
 }

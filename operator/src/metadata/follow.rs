@@ -27,33 +27,33 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
     let mut observer = new_observer();
     let limit = Usage::now().limit;
     let mut route = Route::default();
-    let mut way = None;
+    let mut connection = None;
     let mut is_followed = false;
     let mut logged_at = Instant::now();
 
     loop {
         let controllers = cluster.controllers();
-        let Some(to) = route.next(&controllers).map(str::to_owned) else { return };
+        let Some(target) = route.next(&controllers).map(str::to_owned) else { return };
         cluster.count_fetch();
-        let heard = match ask(&mut way, &to, &cluster.security, &observer.request()).await {
+        let outcome = match ask(&mut connection, &target, &cluster.security, &observer.request()).await {
             Ok(response) => observer.receive(response).map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),
         };
 
         if cluster.give_up_if_too_large(&observer, limit) {
-            (observer, way, is_followed) = (new_observer(), None, false);
+            (observer, connection, is_followed) = (new_observer(), None, false);
             tokio::time::sleep(RETRY_TOO_LARGE).await;
             continue;
         }
 
-        let pause = match heard {
+        let pause = match outcome {
             Ok(FetchOutcome::Current) => {
                 route.answered();
-                cluster.confirm(&observer, &to);
+                cluster.confirm(&observer, &target);
                 if !std::mem::replace(&mut is_followed, true) {
                     tracing::info!(
                         cluster = cluster.key.name,
-                        controller = to,
+                        controller = target,
                         "started following the cluster's metadata log"
                     );
                 }
@@ -71,7 +71,7 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
                     let name = cluster.key.name.as_str();
                     tracing::info!(
                         cluster = name,
-                        controller = to,
+                        controller = target,
                         error,
                         "failed to fetch the cluster's metadata log; will retry"
                     );
@@ -91,12 +91,12 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
 
 /// Sends `request`, reusing the cached connection if it is connected to `address`.
 async fn ask(
-    way: &mut Option<(String, Connection)>,
+    cached: &mut Option<(String, Connection)>,
     address: &str,
     security: &Security,
     request: &QuorumRequest,
 ) -> Result<QuorumResponse, CallError> {
-    let mut connection = match way.take().filter(|(known, _)| known == address) {
+    let mut connection = match cached.take().filter(|(peer, _)| peer == address) {
         Some((_, connection)) => connection,
         None => Connection::open(address, options(security)).await?,
     };
@@ -108,7 +108,7 @@ async fn ask(
         }
         _ => return Err(CallError::Protocol("a metadata observer can only send fetch requests")),
     };
-    *way = Some((address.to_owned(), connection));
+    *cached = Some((address.to_owned(), connection));
     Ok(response)
 }
 

@@ -129,7 +129,10 @@ impl Metadata {
 
     /// Whether the cluster's metadata is unknown because it does not fit into the operator's memory.
     pub fn is_too_large(&self, key: &ClusterKey) -> bool {
-        self.clusters.lock().get(key).is_some_and(|it| it.cluster.is_too_large.load(Ordering::Relaxed))
+        self.clusters
+            .lock()
+            .get(key)
+            .is_some_and(|follower| follower.cluster.is_too_large.load(Ordering::Relaxed))
     }
 
     /// Stops following a cluster and removes its metadata metrics.
@@ -158,17 +161,17 @@ impl Metadata {
         let clusters = self.clusters.lock();
         let known = clusters.get(key)?.cluster.known.lock();
         let voters = known.as_ref().filter(|known| known.is_fresh(Instant::now()))?.voters.as_ref()?;
-        Some(voters.iter().map(|it| it.id).collect())
+        Some(voters.iter().map(|voter| voter.id).collect())
     }
 
     /// Waits until the image contains all records below the offset `end`, and returns it.
     pub async fn reached(&self, key: &ClusterKey, end: i64) -> Arc<MetadataImage> {
         loop {
-            let heard = self.heard.notified();
+            let notified = self.heard.notified();
             if let Some(image) = self.image(key).filter(|image| image.offset().saturating_add(1) >= end) {
                 return image;
             }
-            heard.await;
+            notified.await;
         }
     }
 
@@ -192,7 +195,7 @@ impl Metadata {
         self.follow(key, "id", vec!["127.0.0.1:1".to_owned()], Security::default());
         let clusters = self.clusters.lock();
         let known = Known { image: Arc::new(image), voters: None, leader: String::new(), at: Instant::now() };
-        clusters.values().for_each(|it| *it.cluster.known.lock() = Some(known.clone()));
+        clusters.values().for_each(|follower| *follower.cluster.known.lock() = Some(known.clone()));
         self.heard.notify_waiters();
     }
 
@@ -251,21 +254,21 @@ impl Cluster {
         self.is_too_large.store(false, Ordering::Relaxed);
 
         let mut known = self.known.lock();
-        let news = match &*known {
+        let debounce = match &*known {
             Some(known) if known.is_fresh(at) && known.voters.as_ref() == voters => news(&known.image, image),
             _ => Some(DEBOUNCE),
         };
 
         let partitions = || image.topics.iter().map(|topic| topic.partitions.len()).sum();
-        let counted = news.map(|_| (partitions(), lacking(image).count()));
-        self.metrics.metadata.confirmed(&labels(&self.key), image.offset(), counted);
+        let counts = debounce.map(|_| (partitions(), lacking(image).count()));
+        self.metrics.metadata.confirmed(&labels(&self.key), image.offset(), counts);
 
         let leader = leader.to_owned();
         *known = Some(Known { image: Arc::new(image.clone()), voters: voters.cloned(), leader, at });
         drop(known);
 
         self.heard.notify_waiters();
-        if let Some(delay) = news {
+        if let Some(delay) = debounce {
             self.calls.call(&self.key, delay);
         }
     }
@@ -286,8 +289,10 @@ impl Known {
 impl Calls {
     fn call(&self, key: &ClusterKey, after: Duration) {
         let all = self.0.lock();
-        let concerned = all.iter().filter(|(scope, _)| scope.as_ref().is_none_or(|it| *it == key.namespace));
-        concerned.for_each(|(_, triggers)| triggers.call(key.clone(), after));
+        let matching = all
+            .iter()
+            .filter(|(scope, _)| scope.as_ref().is_none_or(|namespace| *namespace == key.namespace));
+        matching.for_each(|(_, triggers)| triggers.call(key.clone(), after));
     }
 }
 
@@ -302,10 +307,10 @@ fn news(before: &MetadataImage, after: &MetadataImage) -> Option<Duration> {
         return None;
     }
 
-    let is_soon = !is_same_cluster
+    let is_urgent = !is_same_cluster
         || (!are_same_configs && !of_brokers(before).eq(of_brokers(after)))
         || (!are_same_topics && has_changed_partitions(before, after));
-    Some(if is_soon { DEBOUNCE } else { TOPICS_DEBOUNCE })
+    Some(if is_urgent { DEBOUNCE } else { TOPICS_DEBOUNCE })
 }
 
 /// The configs of all resources except topics.
@@ -327,8 +332,8 @@ pub fn lacking(image: &MetadataImage) -> impl Iterator<Item = (&TopicImage, i32,
     let all = image
         .topics
         .iter()
-        .flat_map(|topic| topic.partitions.iter().map(move |(i, it)| (&**topic, *i, &**it)));
-    all.filter(|(_, _, it)| it.replicas.iter().any(|replica| !it.isr.contains(replica)))
+        .flat_map(|topic| topic.partitions.iter().map(move |(i, partition)| (&**topic, *i, &**partition)));
+    all.filter(|(_, _, partition)| partition.replicas.iter().any(|replica| !partition.isr.contains(replica)))
 }
 
 /// The partition's preferred leader, if it is eligible but another broker leads. `None` during a
@@ -336,8 +341,9 @@ pub fn lacking(image: &MetadataImage) -> impl Iterator<Item = (&TopicImage, i32,
 pub fn claimant(image: &MetadataImage, partition: &PartitionImage) -> Option<i32> {
     let preferred = partition.preferred_leader().filter(|id| *id != partition.leader)?;
     // If there is no leader, the preferred replica is ineligible, or it would have been elected.
-    let could = partition.leader >= 0 && !partition.is_reassigning() && partition.isr.contains(&preferred);
-    (could && image.active_broker(preferred).is_some()).then_some(preferred)
+    let is_eligible =
+        partition.leader >= 0 && !partition.is_reassigning() && partition.isr.contains(&preferred);
+    (is_eligible && image.active_broker(preferred).is_some()).then_some(preferred)
 }
 
 fn labels(key: &ClusterKey) -> ClusterLabels {

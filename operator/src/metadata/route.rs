@@ -18,8 +18,8 @@ pub struct Route {
 impl Route {
     /// The address for the next request. `None` if there are no controllers.
     pub fn next<'a>(&'a self, controllers: &'a [String]) -> Option<&'a str> {
-        let by_turn = || controllers.get(self.turn.checked_rem(controllers.len())?);
-        self.leader.as_ref().or_else(by_turn).map(String::as_str)
+        let round_robin = || controllers.get(self.turn.checked_rem(controllers.len())?);
+        self.leader.as_ref().or_else(round_robin).map(String::as_str)
     }
 
     /// Records that the selected controller responded as the leader.
@@ -59,24 +59,24 @@ mod tests {
     }
 
     #[test]
-    fn one_after_the_other_is_asked_and_less_and_less_often() {
+    fn tries_controllers_round_robin_with_backoff() {
         let mut route = Route::default();
-        let mut asked = Vec::new();
+        let mut targets = Vec::new();
         let pauses: Vec<_> = (0..9)
             .map(|_| {
-                asked.push(route.next(&controllers()).unwrap().to_owned());
+                targets.push(route.next(&controllers()).unwrap().to_owned());
                 route.failed()
             })
             .collect();
 
-        assert_eq!(asked[..4], ["a", "b", "c", "a"]);
+        assert_eq!(targets[..4], ["a", "b", "c", "a"]);
         assert!(pauses.is_sorted());
         assert_eq!((pauses[0], pauses[8]), (FIRST, LONGEST));
         assert_eq!(route.next(&[]), None);
     }
 
     #[test]
-    fn the_leader_is_asked_at_once_and_forgotten_when_it_is_silent() {
+    fn follows_a_redirect_immediately_and_drops_a_failed_leader() {
         let mut route = Route::default();
         assert_eq!(route.redirected("c".to_owned()), Duration::ZERO);
         assert_eq!(route.next(&controllers()), Some("c"));
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn another_controller_is_asked_when_the_named_leader_is_unreachable() {
+    fn tries_another_controller_after_a_redirect_to_an_unreachable_leader() {
         let mut route = Route::default();
         for expected in ["b", "c", "a"] {
             route.redirected("unreachable".to_owned());
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn two_that_name_each_other_are_not_asked_all_the_time() {
+    fn backs_off_in_a_redirect_loop() {
         let mut route = Route::default();
         let pauses: Vec<_> = (0..5).map(|_| route.redirected("b".to_owned())).collect();
         assert!(pauses[2] > Duration::ZERO && pauses.is_sorted());

@@ -51,8 +51,8 @@ impl World {
             FetchableTopicResponse { partitions: vec![partition], ..FetchableTopicResponse::default() };
         let response = FetchResponse { responses: vec![topic], ..FetchResponse::default() };
 
-        let heard = self.observer.receive(QuorumResponse::Fetch(Box::new(response))).unwrap();
-        assert_eq!(heard, FetchOutcome::Current);
+        let outcome = self.observer.receive(QuorumResponse::Fetch(Box::new(response))).unwrap();
+        assert_eq!(outcome, FetchOutcome::Current);
         self.cluster().confirm(&self.observer, "first:9090");
     }
 
@@ -64,46 +64,46 @@ impl World {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_calls_once_after_a_moment_and_an_offset_does_not() {
-    let mut world = World::new();
-    let mut ours = Box::pin(world.metadata.changes(Some("shop")));
-    let mut others = Box::pin(world.metadata.changes(Some("elsewhere")));
-    let mut all = Box::pin(world.metadata.changes(None));
+async fn debounces_changes_and_ignores_no_op_records() {
+    let mut fixture = World::new();
+    let mut ours = Box::pin(fixture.metadata.changes(Some("shop")));
+    let mut others = Box::pin(fixture.metadata.changes(Some("elsewhere")));
+    let mut all = Box::pin(fixture.metadata.changes(None));
 
-    world.topic("a");
-    world.topic("b");
+    fixture.topic("a");
+    fixture.topic("b");
     assert_eq!(ours.next().await, Some(key()));
     assert_eq!(all.next().await, Some(key()));
 
-    let began = Instant::now();
-    world.topic("c");
+    let started = Instant::now();
+    fixture.topic("c");
     assert_eq!(ours.next().await, Some(key()));
-    assert!(began.elapsed() >= TOPICS_DEBOUNCE, "a new topic can wait");
+    assert!(started.elapsed() >= TOPICS_DEBOUNCE, "a new topic can wait");
 
-    world.committed(RegisterBrokerRecord::default());
+    fixture.committed(RegisterBrokerRecord::default());
     assert_eq!(ours.next().await, Some(key()));
-    assert!(began.elapsed() < TOPICS_DEBOUNCE + DEBOUNCE * 2, "a new broker cannot");
+    assert!(started.elapsed() < TOPICS_DEBOUNCE + DEBOUNCE * 2, "a new broker cannot");
 
-    world.committed(NoOpRecord::default());
+    fixture.committed(NoOpRecord::default());
     tokio::time::sleep(DEBOUNCE * 2).await;
     assert_eq!(ours.next().now_or_never(), None);
     assert_eq!(others.next().now_or_never(), None);
-    assert_eq!(world.metadata.image(&key()).map(|image| image.offset()), Some(4));
+    assert_eq!(fixture.metadata.image(&key()).map(|image| image.offset()), Some(4));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_nobody_has_confirmed_for_long_is_not_known_until_somebody_does() {
-    let mut world = World::new();
-    assert_eq!(world.metadata.image(&key()), None);
+async fn stale_image_is_hidden_until_confirmed_again() {
+    let mut fixture = World::new();
+    assert_eq!(fixture.metadata.image(&key()), None);
 
-    world.topic("a");
-    let mut changes = Box::pin(world.metadata.changes(None));
+    fixture.topic("a");
+    let mut changes = Box::pin(fixture.metadata.changes(None));
     tokio::time::advance(STALE).await;
-    assert_eq!(world.metadata.image(&key()), None);
+    assert_eq!(fixture.metadata.image(&key()), None);
 
-    world.committed(NoOpRecord::default());
-    assert!(world.metadata.image(&key()).is_some());
-    assert_eq!(changes.next().await, Some(key()), "whoever waited for it goes on");
+    fixture.committed(NoOpRecord::default());
+    assert!(fixture.metadata.image(&key()).is_some());
+    assert_eq!(changes.next().await, Some(key()), "subscribers are notified");
 }
 
 #[tokio::test(start_paused = true)]
@@ -121,33 +121,33 @@ async fn the_active_controller_is_the_last_one_that_confirmed_the_metadata() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn another_cluster_of_the_name_is_another_cluster() {
-    let mut world = World::new();
-    world.topic("a");
+async fn new_cluster_id_discards_the_image() {
+    let mut fixture = World::new();
+    fixture.topic("a");
 
-    world.metadata.follow(&key(), "id", vec!["127.0.0.1:2".into()], Security::default());
-    assert!(world.metadata.image(&key()).is_some());
-    assert_eq!(world.cluster().controllers(), ["127.0.0.1:2"]);
+    fixture.metadata.follow(&key(), "id", vec!["127.0.0.1:2".into()], Security::default());
+    assert!(fixture.metadata.image(&key()).is_some());
+    assert_eq!(fixture.cluster().controllers(), ["127.0.0.1:2"]);
 
-    world.metadata.follow(&key(), "other", vec!["127.0.0.1:1".into()], Security::default());
-    assert_eq!(world.metadata.image(&key()), None);
+    fixture.metadata.follow(&key(), "other", vec!["127.0.0.1:1".into()], Security::default());
+    assert_eq!(fixture.metadata.image(&key()), None);
 
-    world.metadata.follow(&key(), "other", Vec::new(), Security::default());
-    assert!(world.metadata.clusters.lock().is_empty());
+    fixture.metadata.follow(&key(), "other", Vec::new(), Security::default());
+    assert!(fixture.metadata.clusters.lock().is_empty());
 }
 
 #[tokio::test]
 async fn a_cluster_over_the_memory_budget_is_dropped_until_it_fits() {
-    let mut world = World::new();
+    let mut fixture = World::new();
     for name in ["a", "b", "c"] {
-        world.topic(name);
+        fixture.topic(name);
     }
 
-    let gives_up = |limit| world.cluster().give_up_if_too_large(&world.observer, limit);
-    assert!(!gives_up(None) && !gives_up(Some(6_000)) && world.metadata.image(&key()).is_some());
+    let gives_up = |limit| fixture.cluster().give_up_if_too_large(&fixture.observer, limit);
+    assert!(!gives_up(None) && !gives_up(Some(6_000)) && fixture.metadata.image(&key()).is_some());
     assert!(gives_up(Some(4_000)));
-    assert!(world.metadata.is_too_large(&key()) && world.metadata.image(&key()).is_none());
+    assert!(fixture.metadata.is_too_large(&key()) && fixture.metadata.image(&key()).is_none());
 
-    world.committed(NoOpRecord::default());
-    assert!(!world.metadata.is_too_large(&key()));
+    fixture.committed(NoOpRecord::default());
+    assert!(!fixture.metadata.is_too_large(&key()));
 }

@@ -9,11 +9,11 @@ pub const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 /// Whether a topic with these overrides is tiered.
 pub fn is_tiered(config: &BTreeMap<Str, Str>) -> bool {
-    config.get(REMOTE_STORAGE).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+    config.get(REMOTE_STORAGE).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// The names of the tiered topics, in order.
 pub fn tiered_topics(image: &MetadataImage) -> impl Iterator<Item = &str> {
-    let topics = image.configs.iter().filter(|(it, _)| it.resource_type == resource_type::TOPIC);
-    topics.filter(|(_, config)| is_tiered(config)).map(|(it, _)| &*it.name)
+    let topics = image.configs.iter().filter(|(resource, _)| resource.resource_type == resource_type::TOPIC);
+    topics.filter(|(_, config)| is_tiered(config)).map(|(resource, _)| &*resource.name)
 }

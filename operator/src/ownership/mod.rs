@@ -95,7 +95,7 @@ impl NoOwner {
 
 /// Whether a resource is annotated as the owner. The value is its own name, so that a copy is not.
 pub fn is_designated(annotations: &BTreeMap<String, String>, resource: &str) -> bool {
-    annotations.get(OWNER).is_some_and(|it| it == resource)
+    annotations.get(OWNER).is_some_and(|owner| owner == resource)
 }
 
 /// Returns the index of the owner. `exists` is whether Kafka has something under the name.
@@ -108,17 +108,17 @@ pub fn choose(claimants: &[Claimant<'_>], recorded: Option<&str>, exists: bool) 
         return Ok(index);
     }
 
-    if let Some(index) = only(claimants, |it| Some(it.resource) == recorded) {
+    if let Some(index) = only(claimants, |claimant| Some(claimant.resource) == recorded) {
         return Ok(index);
     }
 
-    let designated = only(claimants, |it| it.is_designated);
+    let designated = only(claimants, |claimant| claimant.is_designated);
     if let Some(owner) = recorded.filter(|_| exists) {
-        let next = designated.or_else(|| only(claimants, |it| it.is_successor));
+        let next = designated.or_else(|| only(claimants, |claimant| claimant.is_successor));
         return next.ok_or_else(|| NoOwner::Reserved(owner.to_owned()));
     }
 
-    only(claimants, |it| it.is_in_effect)
+    only(claimants, |claimant| claimant.is_in_effect)
         .or(designated)
         .or_else(|| oldest.filter(|_| claimants.len() == 1 || !exists))
         .ok_or_else(|| undecided(claimants))
@@ -131,13 +131,13 @@ pub fn is_restoring(cluster: &KafkaCluster, image: &MetadataImage) -> bool {
     }
 
     let has_begun = state::get::<PlanId>(image, state::CLUSTER, state::PLAN).is_some();
-    let is_ready = cluster.status.as_ref().is_some_and(|it| conditions::is_ready(&it.conditions));
-    has_begun || (!is_ready && image.topics.iter().all(|it| it.name.starts_with("__")))
+    let is_ready = cluster.status.as_ref().is_some_and(|status| conditions::is_ready(&status.conditions));
+    has_begun || (!is_ready && image.topics.iter().all(|topic| topic.name.starts_with("__")))
 }
 
 /// The index of the matching claimant, if there is exactly one.
 fn only(claimants: &[Claimant<'_>], is_match: impl Fn(&Claimant<'_>) -> bool) -> Option<usize> {
-    let mut matching = claimants.iter().enumerate().filter(|(_, it)| is_match(it));
+    let mut matching = claimants.iter().enumerate().filter(|(_, claimant)| is_match(claimant));
     let (index, _) = matching.next()?;
     matching.next().is_none().then_some(index)
 }

@@ -72,7 +72,7 @@ impl OwnerRecords {
 
     /// Whether Kafka has this successor for a name.
     pub fn has_successor(&self, name: &str, successor: &Successor) -> bool {
-        self.stored_successors.get(name).is_some_and(|it| it.contains(&successor.0))
+        self.stored_successors.get(name).is_some_and(|successors| successors.contains(&successor.0))
     }
 
     /// Notes the successor of a confirmed owner. With several candidates, there is none.
@@ -98,7 +98,7 @@ impl OwnerRecords {
 
     /// Drops the records of names that have no confirmed owner and do not exist.
     pub fn forget_unused(&mut self, exists: impl Fn(&str) -> bool) {
-        let unused = self.stored.keys().filter(|it| !self.confirmed.contains_key(*it) && !exists(it));
+        let unused = self.stored.keys().filter(|name| !self.confirmed.contains_key(*name) && !exists(name));
         self.forgotten.extend(unused.cloned());
     }
 
@@ -163,7 +163,8 @@ impl OwnerRecords {
 /// The resources in the group IDs with this prefix, by the name that they claim.
 fn read_groups(prefix: &str, kind: OwnedKind, image: &MetadataImage) -> BTreeMap<String, Vec<String>> {
     let prefix = format!("{prefix}{}:", kind.as_str());
-    let groups = image.configs.of_type(resource_type::GROUP).filter(|(_, it)| it.contains_key(PROPERTY));
+    let groups =
+        image.configs.of_type(resource_type::GROUP).filter(|(_, config)| config.contains_key(PROPERTY));
     // A user's name can contain a colon, but a resource's name cannot.
     let records = groups.filter_map(|(group, _)| group.name.strip_prefix(prefix.as_str())?.split_once(':'));
 

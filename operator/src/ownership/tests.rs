@@ -46,7 +46,7 @@ fn a_record_is_written_once_replaced_and_removed() {
         records.apply_to(&mut image);
 
         assert!(OwnerRecords::read(OwnedKind::Topic, &image).is_empty());
-        let groups: Vec<_> = image.configs.iter().map(|(it, _)| it.name.to_string()).collect();
+        let groups: Vec<_> = image.configs.iter().map(|(resource, _)| resource.name.to_string()).collect();
         (records.changes().len(), groups.join(" "))
     };
 

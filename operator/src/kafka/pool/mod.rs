@@ -60,8 +60,8 @@ impl Pool {
         slots.retain(|_, (last_used, _)| now.duration_since(*last_used) < KEPT);
 
         let unused = || (now, Arc::default());
-        let (asked, slot) = slots.entry(bootstrap.to_owned()).or_insert_with(unused);
-        *asked = now;
+        let (used_at, slot) = slots.entry(bootstrap.to_owned()).or_insert_with(unused);
+        *used_at = now;
 
         Admin::new(Link {
             address: bootstrap.to_owned(),

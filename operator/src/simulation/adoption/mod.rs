@@ -114,19 +114,25 @@ impl AdoptionRun {
         let pods = world.store.list(PODS, NAMESPACE);
         let require = |holds: bool, violation: &str| if holds { Ok(()) } else { Err(violation.to_owned()) };
 
-        let claims: Vec<_> = pods.iter().flat_map(|it| claims_of(it)).collect();
+        let claims: Vec<_> = pods.iter().flat_map(|pod| claims_of(pod)).collect();
         require(BTreeSet::from_iter(&claims).len() == claims.len(), "two pods have the same PVC")?;
-        require(kafka.nodes.values().filter(|it| it.is_ready).count() >= 2, "two nodes are down")?;
+        require(kafka.nodes.values().filter(|node| node.is_ready).count() >= 2, "two nodes are down")?;
         require(
-            kafka.partitions().all(|(_, _, it)| it.isr.len() >= 2),
+            kafka.partitions().all(|(_, _, partition)| partition.isr.len() >= 2),
             "a partition is below its minimum ISR",
         )?;
 
-        let is_dynamic =
-            kafka.image.configs.default_broker().get("log.retention.ms").is_some_and(|it| &**it == "-1");
-        for config in kafka.nodes.values().map(|it| &it.config) {
-            let is_in_file =
-                config.settings.iter().any(|(key, it)| key == "log.retention.ms" && it.value == "-1");
+        let is_dynamic = kafka
+            .image
+            .configs
+            .default_broker()
+            .get("log.retention.ms")
+            .is_some_and(|value| &**value == "-1");
+        for config in kafka.nodes.values().map(|node| &node.config) {
+            let is_in_file = config
+                .settings
+                .iter()
+                .any(|(key, setting)| key == "log.retention.ms" && setting.value == "-1");
             require(is_dynamic || is_in_file, "a node runs with the default retention")?;
             require(
                 self.kraft_version.get() > 0 || config.quorum.voters.len() == 3,
@@ -147,7 +153,7 @@ impl AdoptionRun {
         let bootstrap = world.store.get(&key(SERVICES, "old-bootstrap")).unwrap();
         let selector = bootstrap["spec"]["selector"].as_object().unwrap();
         let serves = pods.iter().any(|pod| {
-            pod.is_ready() && selector.iter().all(|(key, it)| pod["metadata"]["labels"][key] == *it)
+            pod.is_ready() && selector.iter().all(|(key, value)| pod["metadata"]["labels"][key] == *value)
         });
         require(serves, "the old bootstrap Service selects no ready pod")
     }
@@ -197,17 +203,17 @@ impl AdoptionRun {
     /// All that a rollback must restore.
     fn objects(&self) -> Vec<(String, Value)> {
         let world = self.world.lock();
-        let all = world.store.all().filter(|it| it.key.namespace == NAMESPACE);
-        let fields = |it: &Value| it.as_object().cloned().unwrap_or_default();
-        all.map(|it| {
-            let spec = (it.key.kind != PODS).then(|| &it["spec"]);
+        let all = world.store.all().filter(|object| object.key.namespace == NAMESPACE);
+        let fields = |map: &Value| map.as_object().cloned().unwrap_or_default();
+        all.map(|object| {
+            let spec = (object.key.kind != PODS).then(|| &object["spec"]);
             (
-                it.key.to_string(),
+                object.key.to_string(),
                 json!([
-                    fields(&it["metadata"]["labels"]),
-                    fields(&it["metadata"]["annotations"]),
+                    fields(&object["metadata"]["labels"]),
+                    fields(&object["metadata"]["annotations"]),
                     spec,
-                    it["data"]
+                    object["data"]
                 ]),
             )
         })
@@ -217,7 +223,7 @@ impl AdoptionRun {
     fn assert_restored(&self, before: &[(String, Value)]) {
         let after = self.objects();
         if let Some(changed) =
-            after.iter().chain(before).find(|it| !before.contains(it) || !after.contains(it))
+            after.iter().chain(before).find(|object| !before.contains(object) || !after.contains(object))
         {
             self.fail(&format!("the rollback has left a difference: {changed:?}"));
         }
@@ -227,7 +233,7 @@ impl AdoptionRun {
         self.world
             .lock()
             .store
-            .update(&key(CLUSTERS, CLUSTER), Actor::User, |it| change(&mut it["spec"]))
+            .update(&key(CLUSTERS, CLUSTER), Actor::User, |cluster| change(&mut cluster["spec"]))
             .unwrap();
     }
 
@@ -257,7 +263,11 @@ fn adoption_rollback_and_commit_survive_a_crash_after_every_write() {
             run.complete(Command::Adopt, usize::MAX);
             assert!(run.complete(Command::Commit, 1) > 5);
             assert!(
-                run.world.lock().kafka().unwrap().nodes.values().all(|it| it.config.quorum.voters.is_empty())
+                run.world.lock().kafka().unwrap().nodes.values().all(|node| node
+                    .config
+                    .quorum
+                    .voters
+                    .is_empty())
             );
         });
     }
@@ -266,7 +276,9 @@ fn adoption_rollback_and_commit_survive_a_crash_after_every_write() {
 #[test]
 fn an_interrupted_adoption_can_be_rolled_back() {
     let step = if std::env::var("OTTLA_OPERATOR_SEEDS").is_ok() { 1 } else { 8 };
-    for (kind, writes) in KINDS.into_iter().flat_map(|kind| (1..36).step_by(step).map(move |it| (kind, it))) {
+    for (kind, writes) in
+        KINDS.into_iter().flat_map(|kind| (1..36).step_by(step).map(move |count| (kind, count)))
+    {
         on_large_stack(|| {
             let run = AdoptionRun::new(kind, writes as u64);
             let before = run.objects();

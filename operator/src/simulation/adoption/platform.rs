@@ -59,7 +59,7 @@ impl AdoptionRun {
     fn write(&self, what: &Key, write: impl FnOnce(&mut Store) -> Written) -> Result<()> {
         let mut world = self.world.lock();
         let before = world.store.changes.len();
-        write(&mut world.store).map_err(|it| AdoptionError::Request(it.2))?;
+        write(&mut world.store).map_err(|error| AdoptionError::Request(error.2))?;
         if world.store.changes.len() == before {
             return Ok(());
         }
@@ -85,23 +85,27 @@ impl AdoptionRun {
         };
         let all = self.world.lock().store.list(&key(kind, "").kind, namespace);
         all.iter()
-            .filter(|it| selector.split(',').all(|term| has(it, term)))
-            .map(|it| Value::clone(it))
+            .filter(|object| selector.split(',').all(|term| has(object, term)))
+            .map(|object| Value::clone(object))
             .collect()
     }
 
     fn ask<T>(&self, target: &NodeEndpoint, answer: impl FnOnce(&Kafka, i32) -> Option<T>) -> Result<T> {
         let world = self.world.lock();
-        let node =
-            world.sandboxes.values().find(|it| it.pod.key.name == target.pod).and_then(|it| world.node(it));
-        let found = node.filter(|it| it.listens_on(target.port)).and_then(|it| answer(world.kafka()?, it.id));
+        let node = world
+            .sandboxes
+            .values()
+            .find(|sandbox| sandbox.pod.key.name == target.pod)
+            .and_then(|sandbox| world.node(sandbox));
+        let found =
+            node.filter(|node| node.listens_on(target.port)).and_then(|node| answer(world.kafka()?, node.id));
         found.ok_or_else(|| AdoptionError::Request(format!("{}:{} does not answer", target.pod, target.port)))
     }
 }
 
 impl Platform for AdoptionRun {
     fn get(&self, kind: &str, name: &str) -> Result<Option<Value>> {
-        Ok(self.world.lock().store.get(&key(kind, name)).map(|it| Value::clone(&it)))
+        Ok(self.world.lock().store.get(&key(kind, name)).map(|object| Value::clone(&object)))
     }
 
     fn list(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
@@ -125,7 +129,7 @@ impl Platform for AdoptionRun {
         match self
             .list(kinds::ADMISSION_POLICIES, "")?
             .iter()
-            .find(|it| text(&it["spec"]["variables"][side]["expression"]).contains(claim))
+            .find(|policy| text(&policy["spec"]["variables"][side]["expression"]).contains(claim))
         {
             Some(policy) => Err(AdoptionError::Request(format!("denied by {}", policy["metadata"]["name"]))),
             None => Ok(()),
@@ -172,9 +176,11 @@ impl Platform for AdoptionRun {
             ["cat", _] => source::properties(self.kind, self.layout, id()),
             _ => {
                 let slices = self.list("endpointslices", "kubernetes.io/service-name=old-headless")?;
-                let own =
-                    slices.iter().flat_map(|it| items(&it["endpoints"])).filter(|it| it["hostname"] == pod);
-                own.map(|it| text(&it["addresses"][0])).collect()
+                let own = slices
+                    .iter()
+                    .flat_map(|slice| items(&slice["endpoints"]))
+                    .filter(|endpoint| endpoint["hostname"] == pod);
+                own.map(|endpoint| text(&endpoint["addresses"][0])).collect()
             }
         })
     }
@@ -182,20 +188,26 @@ impl Platform for AdoptionRun {
     fn voters(&self, controller: &NodeEndpoint) -> Result<BTreeMap<i32, bool>> {
         self.ask(controller, |kafka, id| {
             let voters = kafka.voters.as_ref().filter(|_| kafka.leader == Some(id))?;
-            Some(voters.iter().map(|it| (it.id, kafka.live_voters().contains(&it.id))).collect())
+            Some(voters.iter().map(|voter| (voter.id, kafka.live_voters().contains(&voter.id))).collect())
         })
     }
 
     fn metadata(&self, broker: &NodeEndpoint) -> Result<ClusterMetadata> {
         self.ask(broker, |kafka, _| {
-            let brokers =
-                kafka.image.cluster.brokers.values().filter(|it| !it.fenced).map(|it| it.id).collect();
+            let brokers = kafka
+                .image
+                .cluster
+                .brokers
+                .values()
+                .filter(|broker| !broker.fenced)
+                .map(|broker| broker.id)
+                .collect();
             let mut metadata = ClusterMetadata { brokers, ..ClusterMetadata::default() };
-            for (topic, index, it) in kafka.partitions() {
+            for (topic, index, state) in kafka.partitions() {
                 let partition = PartitionReplicas {
-                    leader: it.leader,
-                    replicas: it.replicas.to_vec(),
-                    isr: it.isr.to_vec(),
+                    leader: state.leader,
+                    replicas: state.replicas.to_vec(),
+                    isr: state.isr.to_vec(),
                 };
                 metadata.topics.entry(topic.name.to_string()).or_default().insert(index, partition);
             }
@@ -209,7 +221,7 @@ impl Platform for AdoptionRun {
             dynamic.extend(properties(&kafka.image.configs.broker(id)));
             // Apache Kafka normalizes lists, and Ottla returns them as they are stored.
             if broker.pod.starts_with("old-") {
-                dynamic.values_mut().for_each(|it| *it = it.replace(", ", ","));
+                dynamic.values_mut().for_each(|value| *value = value.replace(", ", ","));
             }
             Some(EffectiveConfig { all: dynamic.clone(), own: dynamic.clone(), dynamic })
         })
@@ -229,7 +241,7 @@ impl Platform for AdoptionRun {
                 own: properties(&kafka.image.configs.topic(name)),
                 ..EffectiveConfig::default()
             };
-            Some(topics.iter().map(|it| (it.clone(), config(it))).collect())
+            Some(topics.iter().map(|topic| (topic.clone(), config(topic))).collect())
         })
     }
 
@@ -253,7 +265,7 @@ impl Platform for AdoptionRun {
 
     fn delete_acl(&self, broker: &NodeEndpoint, acl: &AclBinding) -> Result<()> {
         self.alter(broker, |kafka| {
-            let id = kafka.image.security.acls.values().find(|it| binding(it) == *acl).unwrap().id;
+            let id = kafka.image.security.acls.values().find(|record| binding(record) == *acl).unwrap().id;
             kafka.append(RemoveAccessControlEntryRecord { id, ..Default::default() });
         })
     }

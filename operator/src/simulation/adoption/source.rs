@@ -106,9 +106,9 @@ pub fn properties(kind: SourceKind, layout: NodeLayout, id: i32) -> String {
     if kind == SourceKind::Bitnami {
         lines.extend(
             ["enabled.mechanisms", "mechanism.controller.protocol", "mechanism.inter.broker.protocol"]
-                .map(|it| format!("sasl.{it}=PLAIN")),
+                .map(|property| format!("sasl.{property}=PLAIN")),
         );
-        lines.extend(["internal", "controller"].map(|it| format!("listener.name.{it}.{login}")));
+        lines.extend(["internal", "controller"].map(|listener| format!("listener.name.{listener}.{login}")));
     } else {
         lines
             .push("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned());
@@ -131,7 +131,7 @@ fn with_one_role(combined: &str, id: i32) -> String {
         lines.push("super.users=User:n");
     }
 
-    lines.extend(combined.lines().filter(|line| !dropped.iter().any(|it| line.starts_with(*it))));
+    lines.extend(combined.lines().filter(|line| !dropped.iter().any(|prefix| line.starts_with(*prefix))));
     lines.join("\n")
 }
 
@@ -272,7 +272,7 @@ impl World {
         self.clusters.insert(CLUSTER_ID.to_owned(), kafka);
         ["old-headless", "old-bootstrap"]
             .into_iter()
-            .for_each(|it| self.add_service(kind, it, &labels(kind)));
+            .for_each(|service| self.add_service(kind, service, &labels(kind)));
 
         let metadata = metadata(kind);
         if kind == SourceKind::Bitnami {
@@ -295,7 +295,7 @@ impl World {
             "old-cluster-operator-certs",
             &[("cluster-operator.crt", ""), ("cluster-operator.key", "")],
         );
-        USER_NAMES.into_iter().for_each(|it| self.add_strimzi_user(it));
+        USER_NAMES.into_iter().for_each(|user| self.add_strimzi_user(user));
         self.add(
             "strimzi-kafkatopics",
             "orders",
@@ -329,10 +329,12 @@ impl World {
         }
 
         for id in 0..MAX_NODES {
-            let set = [SETS, POD_SETS].into_iter().find_map(|it| self.store.get(&key(it, workload(id))));
-            let spec = set.map(|it| it["spec"].clone()).unwrap_or_default();
+            let set = [SETS, POD_SETS]
+                .into_iter()
+                .find_map(|set_kind| self.store.get(&key(set_kind, workload(id))));
+            let spec = set.map(|object| object["spec"].clone()).unwrap_or_default();
             let name = pod_name(id);
-            let is_listed = items(&spec["pods"]).iter().any(|it| it["metadata"]["name"] == name);
+            let is_listed = items(&spec["pods"]).iter().any(|entry| entry["metadata"]["name"] == name);
             match (
                 is_listed || spec["replicas"].as_i64() > Some(i64::from(id % 3)),
                 self.store.get(&key(PODS, &name)),
@@ -346,8 +348,11 @@ impl World {
             }
         }
 
-        for service in
-            self.store.list(SERVICES, NAMESPACE).iter().filter(|it| text(&it["spec"]["clusterIP"]).is_empty())
+        for service in self
+            .store
+            .list(SERVICES, NAMESPACE)
+            .iter()
+            .filter(|service| text(&service["spec"]["clusterIP"]).is_empty())
         {
             let number = self.store.changes.len();
             let address = json!({"spec": {"clusterIP": format!("10.96.{}.{}", number >> 8, number & 255)}});

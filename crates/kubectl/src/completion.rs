@@ -1,4 +1,4 @@
-//! `kubectl_complete-ottla`, which kubectl's completion asks in each shell that it serves.
+//! `kubectl_complete-ottla`, which kubectl runs to complete the plugin's arguments in any supported shell.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -10,15 +10,16 @@ use super::cluster::Cluster;
 use super::kubectl::Kubectl;
 use super::screen::say;
 
-/// Tells kubectl not to offer files.
+/// The completion directive that disables file name completion.
 const NO_FILES: &str = ":4";
 /// Lets the shell offer files if there are no candidates.
 const FILES: &str = ":0";
 
-/// Prints what may follow. The arguments are the words so far; the last is being typed.
+/// Prints the completions. The arguments are the words typed so far, and the last one is incomplete.
 pub fn complete() -> ExitCode {
     let words: Vec<_> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     let (typed, before) = words.split_last().map_or(("", &[][..]), |(typed, before)| (typed, before));
+
     candidates(before, typed).iter().filter(|it| it.starts_with(typed)).for_each(say);
     say(if before.iter().any(|word| word == "convert") { FILES } else { NO_FILES });
     ExitCode::SUCCESS
@@ -28,6 +29,7 @@ fn candidates(before: &[String], typed: &str) -> Vec<String> {
     let mut cli = Cli::command();
     cli.build();
     let command = before.iter().find_map(|word| cli.find_subcommand(word));
+
     match (before.last().map(String::as_str), command) {
         _ if typed.starts_with('-') => command
             .unwrap_or(&cli)
@@ -43,7 +45,7 @@ fn candidates(before: &[String], typed: &str) -> Vec<String> {
         (Some("tail" | "produce" | "--topic"), _) => {
             let names = "--output=jsonpath={.items[*].status.topicName}";
             let names = kubectl(before).run(&["get", "kafkatopics.ottla.dev", names]).unwrap_or_default();
-            // Several resources may be about one topic.
+            // Several KafkaTopics may refer to the same topic.
             BTreeSet::from_iter(names.split_whitespace()).into_iter().map(str::to_owned).collect()
         }
         (last, None) if !last.is_some_and(|word| word.starts_with('-') && !word.contains('=')) => {
@@ -53,12 +55,13 @@ fn candidates(before: &[String], typed: &str) -> Vec<String> {
     }
 }
 
-/// A command line that is half typed cannot be parsed, so the options are picked out.
+/// Extracts kubectl's options by hand, because an incomplete command line cannot be parsed.
 fn kubectl(words: &[String]) -> Kubectl {
     let words: Vec<_> = words.iter().flat_map(|word| word.splitn(2, '=')).collect();
     let value = |names: &[&str]| {
         words.iter().skip_while(|word| !names.contains(word)).nth(1).map(|it| (*it).to_owned())
     };
+
     Kubectl {
         namespace: value(&["-n", "--namespace"]),
         context: value(&["--context"]),
@@ -76,6 +79,7 @@ mod tests {
         let offered = |before: &[&str], typed| {
             candidates(&Vec::from_iter(before.iter().map(|it| (*it).to_owned())), typed)
         };
+
         assert!(offered(&["-n", "shop"], "").contains(&"reset-offsets".to_owned()));
         let of_tail = offered(&["tail", "orders"], "--");
         assert!(of_tail.contains(&"--filter".to_owned()) && of_tail.contains(&"--namespace".to_owned()));

@@ -31,9 +31,11 @@ impl Convert {
         let options =
             Options { cluster, namespace, chart_version: self.chart_version, allow_drop: self.allow_drop };
         let conversion = ottla_convert::convert(&inputs, &options)?;
+
         let mut report = io::stderr();
         write!(report, "{}", conversion.report())?;
         ensure!(conversion.errors() == 0, "nothing was converted: resolve the errors above");
+
         io::stdout().write_all(conversion.yaml().as_bytes()).context("failed to write the resources")?;
         writeln!(
             report,
@@ -56,6 +58,7 @@ fn read_all(paths: &[PathBuf]) -> anyhow::Result<Vec<Input>> {
         ensure!(!io::stdin().is_terminal(), "pass the files to convert, or pipe them to standard input");
         return read_all(&[PathBuf::from("-")]);
     }
+
     let mut inputs = Vec::new();
     for path in paths {
         if path.as_os_str() == "-" {
@@ -74,6 +77,7 @@ fn read_directory(directory: &Path, inputs: &mut Vec<Input>) -> anyhow::Result<(
     let entries: io::Result<Vec<_>> = fs::read_dir(directory).and_then(Iterator::collect);
     let mut entries = entries.with_context(|| format!("failed to list {}", directory.display()))?;
     entries.sort_by_key(fs::DirEntry::file_name);
+
     for entry in entries.iter().filter(|it| !it.file_name().to_string_lossy().starts_with('.')) {
         let path = entry.path();
         let extension = path.extension().unwrap_or_default();

@@ -35,8 +35,10 @@ pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<String
     if !cluster.has_inter_broker_tls() {
         return Ok(String::new());
     }
+
     let Credentials { key, certificate, ca } =
         obtain(&|it| kubectl.run(it), cluster, kubectl.use_operator_key, RESPONSE_TIMEOUT)?;
+
     // No certificate is for 127.0.0.1. The cluster CA still has to have signed the brokers' certificates.
     let header = "security.protocol=SSL\nssl.endpoint.identification.algorithm=\n".to_owned();
     let values =
@@ -98,6 +100,7 @@ fn await_response(
         if let Some(response) = data.remove(id).zip(data.remove("ca.crt")) {
             return Ok(response);
         }
+
         if start.elapsed() >= timeout {
             bail!(
                 "the operator did not respond (it is down or older than this plugin, or this machine's \
@@ -147,6 +150,7 @@ mod tests {
             if let Some((id, value)) = request.filter(|_| operator_responds) {
                 response.replace(json!({id: value, "ca.crt": "the CA"}).to_string());
             }
+
             let stored = BASE64_STANDARD.encode("stored");
             Ok(match arguments[1] {
                 "secret/demo-admin-operator" => {
@@ -156,6 +160,7 @@ mod tests {
                 _ => String::new(),
             })
         };
+
         let cluster = serde_json::from_value(json!({"metadata": {"name": "demo"}})).unwrap();
         (obtain(&run, &cluster, use_operator_key, Duration::ZERO), commands.take())
     }

@@ -11,7 +11,7 @@ use super::records::Place;
 use super::screen::{Consent, say, table};
 use super::tunnel::Tunnel;
 
-/// The types of groups that are not consumer groups. Each has a tool that is named after it.
+/// The group types other than consumer. Each has its own `<type>-groups` tool.
 const OTHER_TYPES: [&str; 2] = ["share", "streams"];
 
 #[derive(Debug, Deserialize)]
@@ -20,7 +20,7 @@ struct Listed {
     r#type: String,
 }
 
-/// The type of some listed group, as the name of its tool has it.
+/// The group's type, spelled as in the name of its tool.
 fn type_of(listed: &Listed) -> &'static str {
     OTHER_TYPES.into_iter().find(|it| it.eq_ignore_ascii_case(&listed.r#type)).unwrap_or("consumer")
 }
@@ -32,7 +32,7 @@ struct Group {
     members: usize,
 }
 
-/// A group in a partition.
+/// A group's offsets and lag in one partition.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Progress {
@@ -48,10 +48,12 @@ struct Progress {
 pub fn list(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let tunnel = Tunnel::open(kubectl, cluster)?;
     let listed: Vec<Listed> = tunnel.ask("groups", &["--list"])?;
+
     let mut all = Vec::new();
     for kind in BTreeSet::from_iter(listed.iter().map(type_of)) {
         all.extend(rows(&tunnel, kind)?);
     }
+
     all.sort();
     say(table(["GROUP", "STATE", "MEMBERS", "LAG", "TOPICS"], all));
     Ok(())
@@ -61,6 +63,7 @@ fn rows(tunnel: &Tunnel, kind: &str) -> anyhow::Result<Vec<[String; 5]>> {
     let tool = format!("{kind}-groups");
     let groups: Vec<Group> = tunnel.ask(&tool, &["--describe", "--all-groups", "--state"])?;
     let progress: Vec<Progress> = tunnel.ask(&tool, &["--describe", "--all-groups"])?;
+
     let rows = groups.into_iter().map(|it| {
         let own = || progress.iter().filter(|other| other.group == it.group);
         let lag = own().filter_map(|it| it.lag).fold(0, i64::saturating_add);
@@ -92,6 +95,7 @@ impl ResetOffsets {
         let listed: Vec<Listed> = tunnel.ask("groups", &["--list"])?;
         let kind = listed.iter().find(|it| it.group == self.group).map_or("consumer", type_of);
         let tool = &format!("{kind}-groups");
+
         let topic = if kind == "streams" { "input-topic" } else { "topic" };
         let scope = self.topic.as_ref().map_or(format!("--all-{topic}s"), |name| format!("--{topic}={name}"));
         let target = match self.to {
@@ -100,10 +104,12 @@ impl ResetOffsets {
             Place::Time(time) => format!("--to-datetime={}", time.strftime("%Y-%m-%dT%H:%M:%S%.3f")),
         };
         let reset = |how| tunnel.ask::<Progress>(tool, &["--reset-offsets", &group, &scope, &target, how]);
+
         let planned = reset("--dry-run")?;
         ensure!(!planned.is_empty(), "the group has no committed offsets; specify --topic to set them");
-        // A group that does not exist yet has nothing to show.
+        // A group that does not exist yet has no current offsets.
         say(preview(&planned, &tunnel.ask(tool, &["--describe", &group]).unwrap_or_default()));
+
         self.consent.ask("Reset these offsets?")?;
         say(format!("Reset {} offsets.", reset("--execute")?.len()));
         Ok(())
@@ -120,8 +126,10 @@ fn preview(planned: &[Progress], now: &[Progress]) -> String {
             Some(again @ ..=-1) => format!("reads {} again", again.unsigned_abs()),
             _ => String::new(),
         };
+
         let from = from.map_or("-".to_owned(), |it| it.to_string());
         [it.topic.clone(), it.partition.to_string(), from, to.to_string(), effect]
     });
+
     table(["TOPIC", "PARTITION", "FROM", "TO", "EFFECT"], rows)
 }

@@ -1,4 +1,4 @@
-//! Runs the user's kubectl, which knows how to log in to every kind of Kubernetes.
+//! Runs the user's kubectl, which handles every Kubernetes authentication method.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};
@@ -25,26 +25,26 @@ pub struct Kubectl {
 }
 
 impl Kubectl {
-    /// kubectl with these arguments, not yet started.
+    /// Builds a kubectl command with these arguments.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("kubectl");
         command.args(self.options()).args(arguments).stdin(Stdio::null());
         command
     }
 
-    /// The options that say where.
+    /// The `--kubeconfig`, `--context` and `--namespace` options, where set.
     pub fn options(&self) -> impl Iterator<Item = String> {
         [("kubeconfig", &self.kubeconfig), ("context", &self.context), ("namespace", &self.namespace)]
             .into_iter()
             .filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?)))
     }
 
-    /// The same in another namespace.
+    /// Returns a copy that targets another namespace.
     pub fn within(&self, namespace: &str) -> Self {
         Self { namespace: Some(namespace.to_owned()), ..self.clone() }
     }
 
-    /// What kubectl prints. A failure has its words.
+    /// Runs kubectl and returns its stdout. On failure, the error message is its stderr.
     pub fn run(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let done = self.command(arguments).output().context("failed to run kubectl")?;
         ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr).trim());
@@ -56,13 +56,14 @@ impl Kubectl {
         self.run_with_input(&["create", "--filename=-", "--output=jsonpath={.metadata.name}"], object)
     }
 
-    /// As [`Self::run`], with an object on standard input.
+    /// Like [`Self::run`], with an object on standard input.
     pub fn run_with_input(&self, arguments: &[&str], object: &serde_json::Value) -> anyhow::Result<String> {
         let mut command = self.command(arguments);
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let written =
             child.stdin.take().context("kubectl has no input")?.write_all(object.to_string().as_bytes());
+
         let done = child.wait_with_output()?;
         ensure!(done.status.success() && written.is_ok(), "{}", String::from_utf8_lossy(&done.stderr).trim());
         Ok(String::from_utf8_lossy(&done.stdout).into_owned())
@@ -83,6 +84,7 @@ impl Kubectl {
         struct List<T> {
             items: Vec<T>,
         }
+
         let text = self.run(&[&["get", "--output=json"], arguments].concat())?;
         Ok(serde_json::from_str::<List<T>>(&text).context("failed to parse kubectl's output")?.items)
     }

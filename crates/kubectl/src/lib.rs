@@ -1,4 +1,5 @@
-//! `kubectl ottla`. It asks Kubernetes through `kubectl`, and brokers through Kafka's tools and a `tunnel`.
+//! The `kubectl ottla` plugin. It calls the Kubernetes API through `kubectl`, and the brokers through Kafka's
+//! tools and port forwards (see `tunnel`).
 
 mod adopt;
 mod backup;
@@ -86,7 +87,7 @@ enum Command {
     Manifests,
 }
 
-/// Does what the command line asks for.
+/// Parses the command line and runs the command.
 pub fn run() -> ExitCode {
     match carry_out(Cli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -104,6 +105,7 @@ fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
         Command::Restore(RestoreCommand::Cluster(it)) => return it.run(&kubectl, kafka.as_deref()),
         _ => {}
     }
+
     let cluster = Cluster::find(&mut kubectl, kafka.as_deref())?;
     if cluster.is_in_other_namespace {
         eprintln!("using KafkaCluster {} in namespace {}", cluster.metadata.name, cluster.metadata.namespace);
@@ -115,6 +117,7 @@ fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
             cluster.metadata.name
         );
     }
+
     if matches!(command, Command::Restart(_) | Command::Approve(_)) {
         cluster.ensure_readable("/spec/adoption")?;
         cluster.ensure_readable("/status/plan")?;

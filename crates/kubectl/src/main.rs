@@ -1,5 +1,5 @@
-//! `ottla-tools`: Kafka's command line tools in one program. Under the name `kubectl-ottla` it is a plugin of
-//! kubectl, which a broker's program does not carry.
+//! `ottla-tools`: Kafka's command line tools in one binary. When invoked as `kubectl-ottla`, it runs the
+//! kubectl plugin, which the broker binary does not include.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

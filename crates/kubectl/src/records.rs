@@ -15,7 +15,7 @@ use super::screen::try_say;
 use super::topics::Topic;
 use super::tunnel::Tunnel;
 
-/// A place in a log.
+/// A position in a partition's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
     Beginning,
@@ -76,6 +76,7 @@ impl Tail {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         let tunnel = Tunnel::open(kubectl, cluster)?;
         let lines = self.consume(&tunnel)?;
+
         let mut left = self.count.unwrap_or(usize::MAX);
         while left > 0 {
             let line = lines.recv()?.context("the consumer stopped unexpectedly")?;
@@ -93,7 +94,7 @@ impl Tail {
         (self.key.is_none() || self.key == record.key) && self.filter.as_ref().is_none_or(matches)
     }
 
-    /// The lines of all consumers, and `None` when one of them ends.
+    /// Starts the consumers and merges their output lines. `None` means that one of them exited.
     fn consume(&self, tunnel: &Tunnel) -> anyhow::Result<Receiver<Option<String>>> {
         let (sender, lines) = sync_channel(1024);
         let topic = format!("--topic={}", self.topic);
@@ -107,22 +108,26 @@ impl Tail {
         Ok(lines)
     }
 
-    /// The options of each consumer. A time is another offset in each partition, so each gets its own.
+    /// The start options for each consumer. A timestamp resolves to a different offset in each partition, so
+    /// that case needs one consumer per partition.
     fn starts(&self, tunnel: &Tunnel, topic: &str) -> anyhow::Result<Vec<Vec<String>>> {
         let described: Vec<Topic> = tunnel.ask("topics", &["--describe", topic])?;
         let described = described
             .into_iter()
             .find(|it| it.topic == self.topic)
             .context("the topic does not exist; `kubectl ottla topics` lists the topics")?;
+
         let time = match self.from {
             Place::Beginning => return Ok(vec![vec!["--from-beginning".to_owned()]]),
             Place::End => return Ok(vec![vec![]]),
             Place::Time(time) => format!("--time={}", time.as_millisecond()),
         };
+
         let exactly = format!("--topic={}", regex::escape(&self.topic));
-        // The ends first: what is written between the two questions is then not skipped.
+        // Fetch the end offsets first, so that records written between the two requests are not skipped.
         let ends: Vec<Offset> = tunnel.ask("get-offsets", &[&exactly])?;
         let found: Vec<Offset> = tunnel.ask("get-offsets", &[&exactly, &time])?;
+
         let start = |partition| {
             let first = found.iter().chain(&ends).find(|it| it.partition == partition && it.offset >= 0);
             let offset = first.map_or("latest".to_owned(), |it| it.offset.to_string());
@@ -145,8 +150,9 @@ impl Produce {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         let tunnel = Tunnel::open(kubectl, cluster)?;
         let topic = format!("--topic={}", self.topic);
-        // A typing error must not make a topic.
+        // Check that the topic exists, so that a typo does not auto-create one.
         tunnel.ask::<Topic>("topics", &["--describe", &topic])?;
+
         let mut producer = tunnel.tool("console-producer", &[&topic, "--sync"])?;
         if let Some(separator) = self.key_separator {
             producer.args([
@@ -154,6 +160,7 @@ impl Produce {
                 &format!("--reader-property=key.separator={separator}"),
             ]);
         }
+
         ensure!(producer.status()?.success(), "failed to send some lines; see the producer's errors above");
         Ok(())
     }
@@ -169,6 +176,7 @@ mod tests {
             Ok(Place::Time(time)) => Timestamp::now().as_second() - time.as_second(),
             other => panic!("{other:?}"),
         };
+
         assert!((900..960).contains(&seconds_ago("15m")) && (5400..5460).contains(&seconds_ago("1h30m")));
         assert_eq!("1970-01-01T01:00:01+01:00".parse(), Ok(Place::Time(Timestamp::from_second(1).unwrap())));
         assert_eq!("earliest".parse(), Ok(Place::Beginning));

@@ -1,4 +1,4 @@
-//! `kubectl ottla restart` and `approve`. Both set an annotation, and then follow what the operator does.
+//! `kubectl ottla restart` and `approve`. Both set an annotation, and then watch the operator's progress.
 
 use std::time::{Duration, Instant};
 
@@ -49,6 +49,7 @@ impl Restart {
             let Metadata { name, namespace, .. } = &cluster.metadata;
             self.consent.ask(&format!("{name} is in another namespace, {namespace}. Restart it?"))?;
         }
+
         let mut pods = cluster.pods(kubectl)?;
         let mut target = cluster.reference();
         if let Some(id) = self.node {
@@ -59,6 +60,7 @@ impl Restart {
             pods.retain(|it| it.metadata.name == pod);
             target = format!("pod/{pod}");
         }
+
         let wish = jiff::Timestamp::now().to_string();
         kubectl.run(&["annotate", "--overwrite", &target, &format!("{}={wish}", names::RESTART)])?;
         self.following.follow(kubectl, cluster, &pods, |plan| plan.restart.as_ref() == Some(&wish))
@@ -70,10 +72,12 @@ impl Approve {
         let plan = cluster.status.plan.as_ref().context("there is no restart plan to approve")?;
         say(status::plan(plan));
         self.consent.ask("Approve this plan?")?;
+
         let nodes = cluster.status.nodes.iter().filter(|node| plan.nodes.iter().any(|it| it.node == node.id));
         let planned = Vec::from_iter(nodes.map(|node| node.pod()));
         let mut pods = cluster.pods(kubectl)?;
         pods.retain(|pod| planned.contains(&pod.metadata.name));
+
         kubectl.run(&[
             "annotate",
             "--overwrite",
@@ -85,8 +89,8 @@ impl Approve {
 }
 
 impl Following {
-    /// Tells each step until these pods have successors that serve. It fails where the plan is held although
-    /// the operator `has_heard` us.
+    /// Prints progress until each of `old_pods` has been replaced by a ready pod. Fails if the rollout is
+    /// blocked although the plan shows that the operator has processed our annotation (`is_acknowledged`).
     fn follow(
         &self,
         kubectl: &Kubectl,
@@ -97,6 +101,7 @@ impl Following {
         if self.no_wait {
             return Ok(());
         }
+
         let began = Instant::now();
         let mut told = String::new();
         loop {
@@ -107,15 +112,18 @@ impl Following {
                 pod.is_some_and(|pod| pod.metadata.uid != old.metadata.uid && pod.is_ready())
             };
             let done = old.iter().filter(is_new).count();
+
             if let Some((_, rollout)) = now.held().filter(|(plan, _)| has_heard(plan)) {
                 bail!("the restart plan is blocked: {}", rollout.reason.as_deref().unwrap_or_default());
             }
+
             let step = why::findings(&now, &[]).first().map(why::Finding::headline).unwrap_or_default();
             let line = format!("{done} of {} restarted  {step}", old.len());
             if line != told {
                 say(format!("{:4} s  {}", began.elapsed().as_secs(), line.trim_end()));
                 told = line;
             }
+
             if done == old.len() {
                 return Ok(());
             }

@@ -1,10 +1,11 @@
-//! What the plugin prints, and what it asks.
+//! Terminal output and confirmation prompts.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
 use anyhow::ensure;
 
-/// Prints a line. Whoever may write a record or name a group must not steer the reader's terminal.
+/// Prints a line. On a terminal, control characters are escaped, so that a record or a group name cannot
+/// inject escape sequences.
 pub fn try_say(line: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     match out.is_terminal() {
@@ -13,7 +14,7 @@ pub fn try_say(line: &str) -> io::Result<()> {
     }
 }
 
-/// As [`try_say`]. A reader that has left, as `head` does, is no failure.
+/// Prints a line and ignores errors, such as a pipe that `head` has closed.
 pub fn say(line: impl AsRef<str>) {
     let _ = try_say(line.as_ref());
 }
@@ -27,13 +28,14 @@ fn printable(text: &str) -> String {
     text.chars().map(shown).collect()
 }
 
-/// Columns as kubectl prints them.
+/// Formats a table in the style of kubectl.
 pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let rows: Vec<_> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
     let mut widths = [0; N];
     for row in &rows {
         widths.iter_mut().zip(row).for_each(|(width, cell)| *width = cell.chars().count().max(*width));
     }
+
     let line = |row: &[String; N]| {
         let cells: String = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}   ")).collect();
         cells.trim_end().to_owned()
@@ -50,14 +52,16 @@ pub struct Consent {
 }
 
 impl Consent {
-    /// Fails unless the user agrees.
+    /// Prompts the user, and fails unless they confirm or passed `--yes`.
     pub fn ask(&self, question: &str) -> anyhow::Result<()> {
         if self.yes {
             return Ok(());
         }
+
         eprint!("{question} [y/N] ");
         let mut answer = String::new();
         io::stdin().read_line(&mut answer)?;
+
         ensure!(
             matches!(&*answer.trim().to_lowercase(), "y" | "yes"),
             "canceled, nothing was changed; use --yes to skip the prompt"

@@ -12,7 +12,7 @@ use super::topics::Topic;
 use super::tunnel::Tunnel;
 use super::why;
 
-/// The most lines of one kind. All has to fit a screen.
+/// The maximum number of lines per list, so that the output fits on one screen.
 const MOST: usize = 5;
 const MOST_TENANTS: usize = 10;
 
@@ -60,7 +60,7 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Goes by the status, because the mode of a rejected spec is not in effect.
+/// Uses the status, because the mode of a rejected spec is not in effect.
 fn hibernation(cluster: &Cluster) -> Option<&'static str> {
     match conditions::of(ConditionType::Ready, &cluster.status.conditions)?.reason.as_str() {
         "Paused" => Some("is hibernated"),
@@ -125,7 +125,7 @@ fn backup(cluster: &Cluster) {
     );
 }
 
-/// The findings at the top are abridged, so each section names its own.
+/// The findings at the top are truncated, so each section lists its own problems.
 fn say_problems(cluster: &Cluster, types: &[ConditionType]) {
     let present = types.iter().filter_map(|it| conditions::of(*it, &cluster.status.conditions));
     let reasons: Vec<_> =
@@ -157,7 +157,7 @@ fn restore(status: &RestoreStatus) {
     }
 }
 
-/// `command` has the rest.
+/// Prints the first few lines, and refers to the subcommand `command` for the rest.
 fn say_some(lines: Vec<String>, command: &str) {
     lines.iter().take(MOST).for_each(|line| say(format!("  {line}")));
     if lines.len() > MOST {
@@ -193,7 +193,7 @@ fn listeners(cluster: &Cluster) -> String {
     table(["LISTENER", "PROTOCOL", "BOOTSTRAP"], rows)
 }
 
-/// Who restarts, in which order, and why.
+/// Formats the nodes to restart, in order, with the reasons.
 pub fn plan(plan: &PlanStatus) -> String {
     let rows = plan
         .nodes
@@ -206,6 +206,7 @@ fn partitions(topics: &[Topic]) {
     let count: usize = topics.iter().map(|it| it.partitions.len()).sum();
     let lacking = topics.iter().map(|it| (&it.topic, it.lacks())).filter(|(_, lacks)| !lacks.is_empty());
     let lines: Vec<_> = lacking.map(|(topic, lacks)| format!("{topic}: {lacks}")).collect();
+
     let state = if lines.is_empty() { "all are fully replicated." } else { "these topics have problems:" };
     say(format!("Topics: {}, partitions: {count}; {state}", topics.len()));
     say_some(lines, "topics");

@@ -24,12 +24,12 @@ pub struct Partition {
 }
 
 impl Topic {
-    /// All of them, the brokers' own too.
+    /// Describes all topics, including internal ones.
     pub fn all(tunnel: &Tunnel) -> anyhow::Result<Vec<Self>> {
         tunnel.ask("topics", &["--describe"])
     }
 
-    /// What its partitions lack. Empty if it is whole.
+    /// Summarizes the offline and under-replicated partitions. Empty if there are none.
     pub fn lacks(&self) -> String {
         let (led, offline): (Vec<_>, Vec<_>) = self.partitions.iter().partition(|it| it.leader.is_some());
         let behind = led.iter().filter(|it| it.isr.len() < it.replicas.len()).count();
@@ -56,6 +56,7 @@ mod tests {
         let partition =
             |leader, isr: &[i32]| Partition { partition: 0, leader, replicas: vec![1, 2], isr: isr.to_vec() };
         let lacks = |partitions| Topic { topic: String::new(), replication_factor: 2, partitions }.lacks();
+
         assert_eq!(lacks(vec![partition(Some(1), &[1, 2])]), "");
         let both = vec![partition(None, &[]), partition(Some(1), &[1])];
         assert_eq!(lacks(both), "1 offline, 1 under-replicated");

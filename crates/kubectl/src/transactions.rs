@@ -11,7 +11,8 @@ use super::screen::{Consent, say, table};
 use super::tunnel::Tunnel;
 
 const TOOL: &str = "transactions";
-/// In minutes. Brokers report no transaction sooner, however short their longest timeout is.
+/// In minutes. Brokers never report a transaction as hanging sooner, even if their maximum transaction
+/// timeout is shorter.
 const SILENT: &str = "--max-transaction-timeout=5";
 
 #[derive(Debug, clap::Args)]
@@ -32,7 +33,8 @@ struct Hanging {
 impl AbortHanging {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         let tunnel = Tunnel::open(kubectl, cluster)?;
-        // Each replica of a partition lists its transactions.
+
+        // A set, because every replica of a partition lists the same transactions.
         let mut all = BTreeSet::<Hanging>::new();
         let pods = cluster.pods(kubectl)?;
         let brokers = pods.iter().filter(|pod| pod.is_ready() && pod.is_broker());
@@ -43,6 +45,7 @@ impl AbortHanging {
             say("No hanging transactions found.");
             return Ok(());
         }
+
         let rows = all.iter().map(|it| {
             [
                 it.topic.clone(),
@@ -55,6 +58,7 @@ impl AbortHanging {
         self.consent.ask(
             "Abort these transactions? Consumers with read_committed will never receive their records.",
         )?;
+
         for Hanging { topic, partition, start_offset, .. } in all {
             let place = [
                 ("topic", topic.clone()),

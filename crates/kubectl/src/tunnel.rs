@@ -1,5 +1,5 @@
-//! Runs Kafka's tools on this machine against a cluster's port for nodes, through a forwarded port for each
-//! broker. They present a certificate of the cluster CA, so they need no listener and no user.
+//! Runs Kafka's tools locally against a cluster's inter-broker port, with one port forward per broker. The
+//! tools present a certificate signed by the cluster CA, so they need no client listener or KafkaUser.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -19,19 +19,19 @@ use super::cluster::Cluster;
 use super::credentials;
 use super::kubectl::Kubectl;
 
-/// Where brokers listen for each other and for the operator.
+/// The inter-broker port, which the operator also uses.
 const PORT: u16 = 9091;
 
-/// The way to a cluster's brokers. It closes when it is dropped, or when a signal ends the program.
+/// Port forwards to a cluster's brokers. They are closed on drop, or when a signal terminates the process.
 pub struct Tunnel {
     traces: Arc<Traces>,
     bootstrap: String,
 }
 
-/// What must not outlive the program.
+/// The child processes and the temporary file, which must be cleaned up before the process exits.
 struct Traces {
     children: Mutex<Vec<Child>>,
-    /// The tools' properties, with a private key.
+    /// The tools' client properties, which contain a private key.
     file: PathBuf,
 }
 
@@ -55,6 +55,7 @@ impl Traces {
                 std::process::exit(128 + kind.as_raw_value());
             });
         }
+
         std::thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
         Ok(())
     }
@@ -67,16 +68,18 @@ impl Drop for Tunnel {
 }
 
 impl Tunnel {
-    /// To the brokers that are ready now.
+    /// Opens a port forward to each broker that is currently ready.
     pub fn open(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Self> {
         cluster.ensure_readable("/spec/adoption")?;
         ensure!(
             cluster.adoption_nodes().iter().all(|it| it.state == AdoptedNodeState::Adopted),
             "not all nodes are adopted yet; finish `kubectl ottla adopt`, or use Kafka's tools"
         );
+
         let mut pods = cluster.pods(kubectl)?;
         pods.retain(|pod| pod.is_ready() && pod.is_broker());
         ensure!(!pods.is_empty(), "no broker is ready; run `kubectl ottla why` for details");
+
         let mut tunnel = Self::closed()?;
         let started = pods.iter().map(|pod| {
             let pod = format!("pod/{}", pod.metadata.name);
@@ -84,6 +87,7 @@ impl Tunnel {
             tunnel.spawn(&mut kubectl.command(&["port-forward", "--address=127.0.0.1", &pod, &port]))
         });
         let forwards = started.collect::<anyhow::Result<Vec<_>>>()?;
+
         let mut addresses = BTreeMap::new();
         for (pod, said) in pods.iter().map(|pod| &pod.metadata).zip(forwards) {
             let node = pod.name.strip_suffix("-0").unwrap_or(&pod.name);
@@ -92,6 +96,7 @@ impl Tunnel {
             addresses.insert(format!("{node}.{}.svc:{PORT}", pod.namespace), local);
         }
         tunnel.bootstrap = Vec::from_iter(addresses.values().cloned()).join(",");
+
         let pairs =
             Vec::from_iter(addresses.iter().map(|(advertised, local)| format!("{advertised}={local}")));
         let mut file =
@@ -101,22 +106,23 @@ impl Tunnel {
         Ok(tunnel)
     }
 
-    /// Ends the processes of [`Self::spawn`].
+    /// Kills the processes started by [`Self::spawn`].
     pub fn stop_processes(&self) {
         self.traces.remove();
     }
 
-    /// One without any forwarded port yet.
+    /// Creates a tunnel without any port forwards.
     pub fn closed() -> anyhow::Result<Self> {
         let mut random = [0; 8];
         aws_lc_rs::rand::fill(&mut random).map_err(|_| anyhow!("failed to generate random bytes"))?;
         let file = std::env::temp_dir().join(format!("kubectl-ottla-{:x}", u64::from_be_bytes(random)));
+
         let traces = Arc::new(Traces { children: Mutex::default(), file });
         Arc::clone(&traces).remove_at_a_signal()?;
         Ok(Self { traces, bootstrap: String::new() })
     }
 
-    /// Starts a process that ends with the tunnel. Returns what it prints.
+    /// Starts a process that is killed when the tunnel closes. Returns its stdout.
     pub fn spawn(&self, command: &mut Command) -> anyhow::Result<BufReader<ChildStdout>> {
         let mut children = self.traces.children.lock().unwrap_or_else(PoisonError::into_inner);
         let mut child = command.stdout(Stdio::piped()).spawn()?;
@@ -125,7 +131,7 @@ impl Tunnel {
         Ok(BufReader::new(printed))
     }
 
-    /// One of Kafka's tools, not yet started. `name` can include a subcommand.
+    /// Builds the command for one of Kafka's tools. `name` can include a subcommand.
     pub fn tool(&self, name: &str, arguments: &[&str]) -> anyhow::Result<Command> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg0("ottla-tools").args(name.split(' ')).args(["--bootstrap-server", &self.bootstrap]);
@@ -133,7 +139,7 @@ impl Tunnel {
         Ok(command)
     }
 
-    /// What a tool answers in JSON. A failure has its words.
+    /// Runs a tool and parses its JSON output. On failure, the error message is its stderr.
     pub fn ask<T: DeserializeOwned>(&self, name: &str, arguments: &[&str]) -> anyhow::Result<Vec<T>> {
         let done = self.tool(name, arguments)?.args(["--output", "json"]).output()?;
         ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr).trim());
@@ -141,11 +147,11 @@ impl Tunnel {
     }
 }
 
-/// Reads `Forwarding from 127.0.0.1:40123 -> 9091`.
+/// Parses the local address from `Forwarding from 127.0.0.1:40123 -> 9091`.
 pub fn local_address(mut said: BufReader<ChildStdout>) -> Option<String> {
     let mut line = String::new();
     said.read_line(&mut line).ok()?;
-    // kubectl tells of each connection, and ends if nobody reads that.
+    // Keep draining the pipe: kubectl logs each connection, and exits if its stdout is closed.
     std::thread::spawn(move || io::copy(&mut said, &mut io::sink()));
     line.split_whitespace().find(|word| word.starts_with("127.0.0.1:")).map(str::to_owned)
 }

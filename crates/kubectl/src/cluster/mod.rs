@@ -203,7 +203,7 @@ impl Cluster {
         kubectl.list(&[CLUSTERS])
     }
 
-    /// As it is now.
+    /// Fetches the current version of this cluster.
     pub fn again(&self, kubectl: &Kubectl) -> anyhow::Result<Self> {
         let name = format!("--field-selector=metadata.name={}", self.metadata.name);
         kubectl.list(&[CLUSTERS, &name])?.pop().context("the cluster has been deleted")

@@ -187,6 +187,7 @@ pub(crate) fn portable(object: &Value) -> Value {
     for key in DROPPED_ANNOTATIONS {
         remove(&mut object, "/metadata/annotations", key);
     }
+
     remove(&mut object, "/spec", "clusterNamespace");
     if kind(&object) == TOPIC {
         remove(&mut object, "/spec", "restore");

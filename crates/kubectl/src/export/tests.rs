@@ -69,7 +69,9 @@ fn an_export_has_this_clusters_objects_and_restores_its_own_backup() {
     let secrets =
         ["demo-admin-ca", "demo-2-admin-ca", "demo-main-0-admin", "given", "password", "keys", "old-keys"];
     others.extend(secrets.map(|it| object("Secret", it, &Value::Null)));
+
     let items = select(object("KafkaCluster", "demo", &spec), &others).unwrap();
+
     assert_eq!(
         Vec::from_iter(items.iter().map(name)),
         ["app", "demo-admin-ca", "given", "keys", "main", "demo", "app", "orders"]

@@ -11,9 +11,9 @@ use super::kubectl::Kubectl;
 use super::screen::say;
 
 const CLUSTER: &str = "KafkaCluster";
-/// The most topics or users that one finding lists by name.
+/// The maximum number of topics or users that one finding lists by name.
 const NAMED: usize = 5;
-/// Starts the exit message of a broker that rejects `spec.restore`.
+/// The prefix of the exit message of a broker that rejects `spec.restore`.
 const RESTORE_FAILURE: &str = "cannot restore the backup: ";
 
 /// One difference between a resource and its spec.
@@ -51,7 +51,8 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The lines to print. An empty start comes first, because it explains what else is missing.
+/// The lines to print. A warning that the cluster started empty comes first, because it explains the other
+/// problems.
 fn report(
     kubectl: &Kubectl,
     cluster: &Cluster,
@@ -81,7 +82,7 @@ fn report(
     lines
 }
 
-/// [`findings`], followed by the tasks that wait for the cluster's owner.
+/// [`findings`], followed by pending manual tasks.
 pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &ClusterMembers) -> Vec<Finding> {
     let held = held_topics::message(kubectl, cluster);
 
@@ -113,7 +114,7 @@ pub fn warnings(cluster: &Cluster, members: &ClusterMembers) -> Vec<String> {
     warnings
 }
 
-/// The causes, the cluster's before those of its tenants, topics and users.
+/// The cluster's problems, followed by those of its tenants, topics and users.
 pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
     let mut found = Vec::new();
     if !cluster.is_observed() {
@@ -125,6 +126,7 @@ pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
             Some(command),
         ));
     }
+
     for condition in cluster
         .status
         .conditions
@@ -138,6 +140,7 @@ pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
             }
         }
     }
+
     if let Some(cause) = of_failed_restore(cluster, &found) {
         found.retain(|it| it.reason != cause.reason);
         // `NotSeen` stays first, because the spec may be corrected already.
@@ -170,7 +173,8 @@ fn of_problem(cluster: &Cluster, reason: &str, message: &str) -> Finding {
     Finding::new(CLUSTER, reason, message, command)
 }
 
-/// The conditions have this cause only at the end of a consequence, such as `QuorumLost` or `PodFailing`.
+/// Extracts a restore failure. It only appears at the end of the message of a resulting problem, such as
+/// `QuorumLost` or `PodFailing`.
 fn of_failed_restore(cluster: &Cluster, found: &[Finding]) -> Option<Finding> {
     let (_, rest) = found.iter().find_map(|it| it.message.rsplit_once(RESTORE_FAILURE))?;
     let cause = rest.lines().next()?;
@@ -192,12 +196,13 @@ fn of_plan(cluster: &Cluster) -> Option<Finding> {
         None if cluster.spec.rollout.paused => Some(format!("edit {}", cluster.reference())),
         None => (!plan.approved).then(|| format!("ottla approve --kafka={}", cluster.metadata.name)),
     };
+
     let node = rollout.node.map(|id| format!("node {id} is not being restarted: ")).unwrap_or_default();
     let reason = rollout.reason.as_deref().unwrap_or_default();
     Some(Finding::new(CLUSTER, "RolloutHeld", &format!("{node}{reason}"), command))
 }
 
-/// Nodes that wait outside of a plan, as for a drain, unless that is `said` already.
+/// Nodes with a pending action outside the rollout plan, such as a drain, unless it is already `reported`.
 fn of_nodes(cluster: &Cluster, said: &[Finding]) -> Vec<Finding> {
     let is_planned = |id| cluster.status.plan.iter().flat_map(|it| &it.nodes).any(|it| it.node == id);
     let nodes = cluster.status.nodes.iter().filter(|node| !is_planned(node.id));
@@ -206,7 +211,7 @@ fn of_nodes(cluster: &Cluster, said: &[Finding]) -> Vec<Finding> {
     news.map(|wait| Finding::new(CLUSTER, "NodeWaits", &wait, None)).collect()
 }
 
-/// The backup alone cannot restore the CAs and the Secrets. An export is refused before the first point.
+/// The backup alone cannot restore the CAs and the Secrets. An export requires at least one restore point.
 fn of_export(cluster: &Cluster) -> Option<Finding> {
     let reason = cluster.status.backup.as_ref().filter(|it| it.newest_point.is_some())?.secrets.as_str();
     let message = match reason {
@@ -219,7 +224,7 @@ fn of_export(cluster: &Cluster) -> Option<Finding> {
     Some(Finding::new(CLUSTER, reason, message, Some(command)))
 }
 
-/// One finding for all that wait for the same thing.
+/// Groups resources with the same kind, reason and message into one finding.
 fn of_members(cluster: &Cluster, members: &[Member]) -> Vec<Finding> {
     let mut alike = std::collections::BTreeMap::<_, Vec<&Metadata>>::new();
     for Member { kind, metadata, conditions, .. } in members {

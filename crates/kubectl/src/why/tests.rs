@@ -27,10 +27,12 @@ fn a_cause_is_told_once_with_its_pod_and_its_remedy() {
     let conditions = [("Ready", "False"), ("Degraded", "True")]
         .map(|(type_, status)| condition(type_, status, "PodUnschedulable", "pod demo-a-11-0: full"));
     let nodes = [node(1, None), node(11, None)];
+
     let [finding] = &found(&json!({"observedGeneration": 2, "conditions": conditions, "nodes": nodes}))[..]
     else {
         panic!("not one finding");
     };
+
     assert_eq!(finding.command.as_deref(), Some("describe pod demo-a-11-0"));
     assert!(finding.advice.as_ref().unwrap().contains("kubectl uncordon"));
 }
@@ -40,6 +42,7 @@ fn a_cluster_as_asked_for_has_no_finding_and_an_unseen_one_has() {
     let conditions =
         [("Ready", "True"), ("Degraded", "False"), ("StoreReachable", "True"), ("StoreFenced", "False")]
             .map(|(type_, status)| condition(type_, status, "AsExpected", ""));
+
     assert_eq!(found(&json!({"observedGeneration": 2, "conditions": conditions})), []);
     assert_eq!(found(&json!({"observedGeneration": 1, "conditions": conditions}))[0].reason, "NotSeen");
 }
@@ -50,6 +53,7 @@ fn consent_is_proposed_only_where_it_helps() {
         let status = json!({"plan": {"id": "a", "nodes": []}, "rollout": {"state": "Held", "node": node}});
         of_plan(&cluster(&json!({"rollout": {"paused": paused}}), &status)).unwrap().command
     };
+
     assert_eq!(command(false, None).unwrap(), "ottla approve --kafka=demo");
     assert_eq!(command(true, None).unwrap(), "edit kafkaclusters.ottla.dev/demo");
     assert_eq!(command(false, Some(1)), None);
@@ -60,6 +64,7 @@ fn a_node_that_waits_is_named_unless_a_condition_or_the_plan_has_it() {
     let nodes = [0, 1, 2].map(|id| node(id, Some("waits")));
     let conditions = [condition("Progressing", "True", "A", "node 0 waits")];
     let plan = json!({"id": "a", "nodes": [{"node": 1, "changes": []}]});
+
     let all =
         found(&json!({"observedGeneration": 2, "conditions": conditions, "nodes": nodes, "plan": plan}));
     assert_eq!(
@@ -76,6 +81,7 @@ fn topics_that_wait_for_the_same_are_one_finding() {
     };
     let topics: Vec<Member> = serde_json::from_value((0..7).map(topic).collect()).unwrap();
     let demo = cluster(&json!({}), &json!({}));
+
     let said = Vec::from_iter(of_members(&demo, &topics).iter().map(Finding::headline));
     assert_eq!(said, ["ClusterNotReady: KafkaTopic t0, t1, t2, t3, t4 and 2 more: it starts"]);
 }
@@ -87,6 +93,7 @@ fn advice_is_that_for_the_kind() {
     for kind in ["KafkaUser", "KafkaTopic"] {
         assert_eq!(advice(kind, "Conflict").unwrap(), format!("Delete the wrong `{kind}`, {rest}"));
     }
+
     assert_eq!(
         advice(CLUSTER, "VolumeLost").unwrap(),
         "Restore the volume, or rebuild the node from the other replicas. See Volumes (docs/operations/volumes.md)."

@@ -37,6 +37,7 @@ pub(super) fn client(
         .with_container_name(&cloud.bucket)
         .with_endpoint(cloud.endpoint.clone())
         .with_retry(retry::disabled());
+
     let credentials = match &azure.credentials {
         AzureCredentials::Key(secret) => from_secret(KEY, secret, parse_key)?,
         AzureCredentials::Sas(secret) => from_secret(SAS, secret, parse_sas)?,
@@ -45,6 +46,7 @@ pub(super) fn client(
             settings => identity(builder.clone(), settings?, &http)?,
         },
     };
+
     let builder = builder.with_credentials(Arc::clone(&credentials)).with_http_connector(http.clone());
     let container_url = format!("{}/{}", cloud.endpoint, cloud.bucket);
     let deleter = BlobDeleter { container_url, account: azure.account.clone(), credentials, http };

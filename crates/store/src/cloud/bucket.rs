@@ -138,9 +138,11 @@ impl Bucket {
         if let Extent::Range(range) = extent {
             options.range = Some(range.clone().into());
         }
+
         let response = self.clients.plain.get_opts(path, options).await.map_err(classify::library)?;
         let metadata = metadata(&response.meta);
         let (_, length) = extent.locate(metadata.size)?;
+
         let mut data = Vec::with_capacity(length.min(MAX_RESERVED_BYTES));
         let mut body = response.into_stream();
         while data.len() <= length
@@ -149,6 +151,7 @@ impl Bucket {
             progress.received(data.len(), data.len() + chunk.len());
             data.extend_from_slice(&chunk);
         }
+
         if data.len() != length {
             return Err(unavailable(format!("received {} bytes, expected {length}", data.len())));
         }
@@ -171,6 +174,7 @@ impl Bucket {
             }
             return Ok(());
         }
+
         let mut outcomes = self.clients.plain.delete_stream(stream::iter(paths).map(Ok).boxed());
         while let Some(outcome) = outcomes.next().await {
             if_found(outcome.map_err(classify::library))?;

@@ -20,6 +20,7 @@ pub(super) fn response(
         .or_else(|| between(body, "<Code>", "</Code>"))
         .or_else(|| between(body, "\"error_description\":\"", ":"))
         .and_then(identifier);
+
     let mut message = format!("{RESPONDED} {status}");
     message.extend(code.map(|code| format!(" ({code})")));
     message.extend(server_message(body, secrets).map(|text| format!(": \"{text}\"")));
@@ -27,6 +28,7 @@ pub(super) fn response(
         let region = header("x-amz-bucket-region").or_else(|| between(body, "<Region>", "</Region>"));
         message.extend(region.and_then(identifier).map(|it| format!(", and the bucket's region is {it}")));
     }
+
     failure(kind(status, code.unwrap_or_default()), message)
 }
 

@@ -46,6 +46,7 @@ pub(super) fn client(
         .with_disable_bulk_delete(true)
         .with_retry(retry::disabled())
         .with_http_connector(http.clone());
+
     let credentials = match credentials.clone() {
         GcsCredentials::Json(json) => {
             let credentials = JsonCredentials { json, builder: builder.clone(), parsed: Mutex::default() };
@@ -62,6 +63,7 @@ pub(super) fn client(
             )
         }
     };
+
     builder.with_credentials(credentials).build().map_err(unusable)
 }
 
@@ -95,12 +97,15 @@ impl TokenServer {
         if let Some((token, _)) = cached.as_ref().filter(|(_, refresh_at)| now < *refresh_at) {
             return Ok(Arc::clone(token));
         }
+
         let request = hyper::Request::get(&self.url).header("Metadata-Flavor", "Google");
         let request = request.body(HttpRequestBody::empty()).map_err(|it| classify::transport(&it))?;
         let body = self.http.send(request).await?.into_body().bytes().await.unwrap_or_default();
+
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
         let bearer = access_token(&json)?.ok_or_else(|| denied("the response has no access_token"))?;
         let seconds = json.get("expires_in").and_then(Value::as_u64).unwrap_or(0).min(3600);
+
         let token = Arc::new(GcpCredential { bearer });
         *cached =
             Some((Arc::clone(&token), now + Duration::from_secs(seconds).saturating_sub(REFRESH_MARGIN)));

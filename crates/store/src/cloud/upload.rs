@@ -113,6 +113,7 @@ impl Multipart {
         if !std::mem::take(&mut self.open) {
             return None;
         }
+
         let bucket = Arc::clone(&self.bucket);
         let path = self.path.clone();
         let id = self.id.clone();

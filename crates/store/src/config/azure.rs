@@ -35,6 +35,7 @@ pub(super) fn parse(properties: &mut Properties) -> Result<CloudConfig, StoreCon
     if !connection.0.is_empty() && (account.is_some() || endpoint.is_some()) {
         return Err(invalid(CONNECTION, format!("conflicts with {ACCOUNT} and {ENDPOINT}; remove them")));
     }
+
     let sources = [
         properties.secret(KEY)?.map(AzureCredentials::Key),
         properties.secret(SAS)?.map(AzureCredentials::Sas),
@@ -43,11 +44,13 @@ pub(super) fn parse(properties: &mut Properties) -> Result<CloudConfig, StoreCon
         WorkloadIdentity::parse(properties)?.map(AzureCredentials::Identity),
     ];
     let credentials = one_source(sources, &format!("{KEY}[.file], {SAS}[.file], {CONNECTION}"))?;
+
     let account = account.or_else(|| connection.get("AccountName")).unwrap_or_default();
     let endpoint = endpoint.or_else(|| connection.get("BlobEndpoint"));
     if account.is_empty() && (endpoint.is_none() || matches!(credentials, AzureCredentials::Key(_))) {
         return Err(required(ACCOUNT));
     }
+
     let endpoint = parse_url(CONNECTION, &endpoint.unwrap_or_else(|| connection.default_endpoint(&account)))?;
     let service = Service::Azure(AzureConfig { account, credentials });
     Ok(CloudConfig { bucket, endpoint, ca_file: None, proxy: None, service })

@@ -22,6 +22,7 @@ pub(super) fn parse(properties: &mut Properties) -> Result<CloudConfig, StoreCon
     if properties.flag(DEFAULT)? == Some(true) {
         return Err(invalid(DEFAULT, format!("is not supported; set {PATH} or {}=true", identity::ENABLED)));
     }
+
     let no_server =
         || invalid(identity::ENDPOINT, "is required; on GKE it is http://metadata.google.internal");
     let server = WorkloadIdentity::parse(properties)?.map(|it| it.endpoint.ok_or_else(no_server));
@@ -30,6 +31,7 @@ pub(super) fn parse(properties: &mut Properties) -> Result<CloudConfig, StoreCon
         properties.file(PATH).map(GcsCredentials::Json),
         server.transpose()?.map(GcsCredentials::Identity),
     ];
+
     let service = Service::Gcs(one_source(sources, &format!("{JSON}, {PATH}"))?);
     Ok(CloudConfig { bucket, endpoint, ca_file: None, proxy: None, service })
 }

@@ -77,6 +77,7 @@ impl WorkloadIdentity {
             let agent = get(ENDPOINT, &self.endpoint, "AWS_CONTAINER_CREDENTIALS_FULL_URI");
             (agent.map_err(|_| invalid(ENABLED, problem))?, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")
         };
+
         let token_file = get(TOKEN_FILE, &self.token_file, token_variable)?;
         Ok(AwsIdentity { endpoint: parse_url(ENDPOINT, &endpoint)?, token_file, role_arn })
     }

@@ -20,7 +20,7 @@ pub fn complete() -> ExitCode {
     let words: Vec<_> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     let (typed, before) = words.split_last().map_or(("", &[][..]), |(typed, before)| (typed, before));
 
-    candidates(before, typed).iter().filter(|it| it.starts_with(typed)).for_each(say);
+    candidates(before, typed).iter().filter(|candidate| candidate.starts_with(typed)).for_each(say);
     say(if before.iter().any(|word| word == "convert") { FILES } else { NO_FILES });
     ExitCode::SUCCESS
 }
@@ -34,12 +34,12 @@ fn candidates(before: &[String], typed: &str) -> Vec<String> {
         _ if typed.starts_with('-') => command
             .unwrap_or(&cli)
             .get_arguments()
-            .filter_map(|it| Some(format!("--{}", it.get_long()?)))
+            .filter_map(|argument| Some(format!("--{}", argument.get_long()?)))
             .collect(),
         (Some("-k" | "--kafka"), _) => Cluster::all(&kubectl(before))
             .unwrap_or_default()
             .into_iter()
-            .map(|it| it.metadata.name)
+            .map(|cluster| cluster.metadata.name)
             .collect(),
         (Some("--from" | "--to"), _) => ["beginning", "end"].map(str::to_owned).into(),
         (Some("tail" | "produce" | "--topic"), _) => {
@@ -49,7 +49,7 @@ fn candidates(before: &[String], typed: &str) -> Vec<String> {
             BTreeSet::from_iter(names.split_whitespace()).into_iter().map(str::to_owned).collect()
         }
         (last, None) if !last.is_some_and(|word| word.starts_with('-') && !word.contains('=')) => {
-            cli.get_subcommands().map(|it| it.get_name().to_owned()).collect()
+            cli.get_subcommands().map(|subcommand| subcommand.get_name().to_owned()).collect()
         }
         _ => Vec::new(),
     }
@@ -59,7 +59,7 @@ fn candidates(before: &[String], typed: &str) -> Vec<String> {
 fn kubectl(words: &[String]) -> Kubectl {
     let words: Vec<_> = words.iter().flat_map(|word| word.splitn(2, '=')).collect();
     let value = |names: &[&str]| {
-        words.iter().skip_while(|word| !names.contains(word)).nth(1).map(|it| (*it).to_owned())
+        words.iter().skip_while(|word| !names.contains(word)).nth(1).map(|word| (*word).to_owned())
     };
 
     Kubectl {
@@ -75,14 +75,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_and_their_options_are_offered() {
+    fn completes_subcommands_and_their_options() {
         let offered = |before: &[&str], typed| {
-            candidates(&Vec::from_iter(before.iter().map(|it| (*it).to_owned())), typed)
+            candidates(&Vec::from_iter(before.iter().map(|word| (*word).to_owned())), typed)
         };
 
         assert!(offered(&["-n", "shop"], "").contains(&"reset-offsets".to_owned()));
-        let of_tail = offered(&["tail", "orders"], "--");
-        assert!(of_tail.contains(&"--filter".to_owned()) && of_tail.contains(&"--namespace".to_owned()));
+        let tail_options = offered(&["tail", "orders"], "--");
+        assert!(
+            tail_options.contains(&"--filter".to_owned()) && tail_options.contains(&"--namespace".to_owned())
+        );
         assert!(offered(&["-n"], "").is_empty() && offered(&["status"], "").is_empty());
     }
 }

@@ -78,13 +78,13 @@ fn read_directory(directory: &Path, inputs: &mut Vec<Input>) -> anyhow::Result<(
     let mut entries = entries.with_context(|| format!("failed to list {}", directory.display()))?;
     entries.sort_by_key(fs::DirEntry::file_name);
 
-    for entry in entries.iter().filter(|it| !it.file_name().to_string_lossy().starts_with('.')) {
+    for entry in entries.iter().filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')) {
         let path = entry.path();
         let extension = path.extension().unwrap_or_default();
         if entry.file_type()?.is_dir() {
             read_directory(&path, inputs)?;
         } else if path.is_file()
-            && ["yaml", "yml", "json"].iter().any(|it| extension.eq_ignore_ascii_case(it))
+            && ["yaml", "yml", "json"].iter().any(|known| extension.eq_ignore_ascii_case(known))
         {
             inputs.push(read_file(&path, true)?);
         }

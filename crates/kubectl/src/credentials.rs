@@ -37,7 +37,7 @@ pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<String
     }
 
     let Credentials { key, certificate, ca } =
-        obtain(&|it| kubectl.run(it), cluster, kubectl.use_operator_key, RESPONSE_TIMEOUT)?;
+        obtain(&|arguments| kubectl.run(arguments), cluster, kubectl.use_operator_key, RESPONSE_TIMEOUT)?;
 
     // No certificate is for 127.0.0.1. The cluster CA still has to have signed the brokers' certificates.
     let header = "security.protocol=SSL\nssl.endpoint.identification.algorithm=\n".to_owned();
@@ -146,7 +146,9 @@ mod tests {
         let response = RefCell::new(String::new());
         let run = |arguments: &[&str]| {
             commands.borrow_mut().push(arguments[1..].join(" "));
-            let request = arguments[2].strip_prefix(ANNOTATION_PREFIX).and_then(|it| it.split_once('='));
+            let request = arguments[2]
+                .strip_prefix(ANNOTATION_PREFIX)
+                .and_then(|annotation| annotation.split_once('='));
             if let Some((id, value)) = request.filter(|_| operator_responds) {
                 response.replace(json!({id: value, "ca.crt": "the CA"}).to_string());
             }
@@ -169,7 +171,10 @@ mod tests {
     fn only_the_public_key_leaves_this_machine_and_no_secret_is_read() {
         let (credentials, commands) = obtained(true, false);
         let credentials = credentials.unwrap();
-        assert!(commands.iter().all(|it| !it.contains("secret/") && !it.contains("PRIVATE")), "{commands:?}");
+        assert!(
+            commands.iter().all(|command| !command.contains("secret/") && !command.contains("PRIVATE")),
+            "{commands:?}"
+        );
         assert!(commands.last().unwrap().ends_with('-'), "the annotation is removed: {commands:?}");
 
         let (time, public_key) = credentials.certificate.split_once('\n').unwrap();
@@ -188,8 +193,11 @@ mod tests {
         assert_eq!(commands.len(), 1, "the operator is not asked: {commands:?}");
 
         let (credentials, commands) = obtained(false, false);
-        assert!(credentials.is_err_and(|it| it.to_string().contains("--use-operator-key")));
-        assert!(commands.iter().all(|it| !it.contains("secret/")), "{commands:?}");
-        assert!(commands.iter().any(|it| it.ends_with('-')), "the annotation is removed: {commands:?}");
+        assert!(credentials.is_err_and(|error| error.to_string().contains("--use-operator-key")));
+        assert!(commands.iter().all(|command| !command.contains("secret/")), "{commands:?}");
+        assert!(
+            commands.iter().any(|command| command.ends_with('-')),
+            "the annotation is removed: {commands:?}"
+        );
     }
 }

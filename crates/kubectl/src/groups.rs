@@ -21,8 +21,8 @@ struct Listed {
 }
 
 /// The group's type, spelled as in the name of its tool.
-fn type_of(listed: &Listed) -> &'static str {
-    OTHER_TYPES.into_iter().find(|it| it.eq_ignore_ascii_case(&listed.r#type)).unwrap_or("consumer")
+fn type_of(listing: &Listed) -> &'static str {
+    OTHER_TYPES.into_iter().find(|kind| kind.eq_ignore_ascii_case(&listing.r#type)).unwrap_or("consumer")
 }
 
 #[derive(Debug, Deserialize)]
@@ -64,12 +64,16 @@ fn rows(tunnel: &Tunnel, kind: &str) -> anyhow::Result<Vec<[String; 5]>> {
     let groups: Vec<Group> = tunnel.ask(&tool, &["--describe", "--all-groups", "--state"])?;
     let progress: Vec<Progress> = tunnel.ask(&tool, &["--describe", "--all-groups"])?;
 
-    let rows = groups.into_iter().map(|it| {
-        let own = || progress.iter().filter(|other| other.group == it.group);
-        let lag = own().filter_map(|it| it.lag).fold(0, i64::saturating_add);
-        let topics = Vec::from_iter(BTreeSet::from_iter(own().map(|it| &*it.topic))).join(",");
-        let name = if OTHER_TYPES.contains(&kind) { format!("{} ({kind})", it.group) } else { it.group };
-        [name, it.state, it.members.to_string(), lag.to_string(), topics]
+    let rows = groups.into_iter().map(|description| {
+        let own = || progress.iter().filter(|other| other.group == description.group);
+        let lag = own().filter_map(|partition| partition.lag).fold(0, i64::saturating_add);
+        let topics = Vec::from_iter(BTreeSet::from_iter(own().map(|partition| &*partition.topic))).join(",");
+        let name = if OTHER_TYPES.contains(&kind) {
+            format!("{} ({kind})", description.group)
+        } else {
+            description.group
+        };
+        [name, description.state, description.members.to_string(), lag.to_string(), topics]
     });
     Ok(rows.collect())
 }
@@ -93,7 +97,7 @@ impl ResetOffsets {
         let tunnel = Tunnel::open(kubectl, cluster)?;
         let group = format!("--group={}", self.group);
         let listed: Vec<Listed> = tunnel.ask("groups", &["--list"])?;
-        let kind = listed.iter().find(|it| it.group == self.group).map_or("consumer", type_of);
+        let kind = listed.iter().find(|listing| listing.group == self.group).map_or("consumer", type_of);
         let tool = &format!("{kind}-groups");
 
         let topic = if kind == "streams" { "input-topic" } else { "topic" };
@@ -103,7 +107,7 @@ impl ResetOffsets {
             Place::End => "--to-latest".to_owned(),
             Place::Time(time) => format!("--to-datetime={}", time.strftime("%Y-%m-%dT%H:%M:%S%.3f")),
         };
-        let reset = |how| tunnel.ask::<Progress>(tool, &["--reset-offsets", &group, &scope, &target, how]);
+        let reset = |mode| tunnel.ask::<Progress>(tool, &["--reset-offsets", &group, &scope, &target, mode]);
 
         let planned = reset("--dry-run")?;
         ensure!(!planned.is_empty(), "the group has no committed offsets; specify --topic to set them");
@@ -116,19 +120,20 @@ impl ResetOffsets {
     }
 }
 
-fn preview(planned: &[Progress], now: &[Progress]) -> String {
-    let rows = planned.iter().map(|it| {
-        let same = now.iter().find(|other| (&other.topic, other.partition) == (&it.topic, it.partition));
-        let from = same.and_then(|it| it.current_offset);
-        let to = it.new_offset.unwrap_or_default();
+fn preview(planned: &[Progress], current: &[Progress]) -> String {
+    let rows = planned.iter().map(|reset| {
+        let same =
+            current.iter().find(|other| (&other.topic, other.partition) == (&reset.topic, reset.partition));
+        let from = same.and_then(|offsets| offsets.current_offset);
+        let to = reset.new_offset.unwrap_or_default();
         let effect = match from.map(|from| to.saturating_sub(from)) {
             Some(skipped @ 1..) => format!("skips {skipped}"),
-            Some(again @ ..=-1) => format!("reads {} again", again.unsigned_abs()),
+            Some(rewound @ ..=-1) => format!("reads {} again", rewound.unsigned_abs()),
             _ => String::new(),
         };
 
-        let from = from.map_or("-".to_owned(), |it| it.to_string());
-        [it.topic.clone(), it.partition.to_string(), from, to.to_string(), effect]
+        let from = from.map_or("-".to_owned(), |offset| offset.to_string());
+        [reset.topic.clone(), reset.partition.to_string(), from, to.to_string(), effect]
     });
 
     table(["TOPIC", "PARTITION", "FROM", "TO", "EFFECT"], rows)

@@ -27,7 +27,7 @@ pub fn message(kubectl: &Kubectl, cluster: &Cluster) -> Option<String> {
     let events: Vec<Event> = kubectl.list(&["events", &fields]).unwrap_or_default();
     let latest = events.into_iter().max_by(|a, b| a.event_time.cmp(&b.event_time));
 
-    let expired = || {
+    let fallback = || {
         format!(
             "topics whose KafkaTopics were deleted are retained until you confirm their deletion. \
              ConfigMap {}-topics lists them under `held`. The operator repeats the event with the \
@@ -35,7 +35,7 @@ pub fn message(kubectl: &Kubectl, cluster: &Cluster) -> Option<String> {
             cluster.metadata.name
         )
     };
-    Some(latest.map_or_else(expired, |it| it.message))
+    Some(latest.map_or_else(fallback, |event| event.message))
 }
 
 /// A large topic record is split across more ConfigMaps. The first one stores their number.

@@ -46,9 +46,9 @@ impl Kubectl {
 
     /// Runs kubectl and returns its stdout. On failure, the error message is its stderr.
     pub fn run(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        let done = self.command(arguments).output().context("failed to run kubectl")?;
-        ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr).trim());
-        Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+        let output = self.command(arguments).output().context("failed to run kubectl")?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     /// Creates an object, and returns its name.
@@ -64,9 +64,13 @@ impl Kubectl {
         let written =
             child.stdin.take().context("kubectl has no input")?.write_all(object.to_string().as_bytes());
 
-        let done = child.wait_with_output()?;
-        ensure!(done.status.success() && written.is_ok(), "{}", String::from_utf8_lossy(&done.stderr).trim());
-        Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+        let output = child.wait_with_output()?;
+        ensure!(
+            output.status.success() && written.is_ok(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        );
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     /// One object, if it exists.

@@ -19,7 +19,8 @@ pub fn read<T: DeserializeOwned>(object: &Value, base: Value) -> serde_json::Res
         return Ok(Partial { value, skipped: Vec::new() });
     }
 
-    let mut copy = ValidCopy { root: base, is_valid: |it| T::deserialize(it).is_ok(), skipped: Vec::new() };
+    let mut copy =
+        ValidCopy { root: base, is_valid: |value| T::deserialize(value).is_ok(), skipped: Vec::new() };
     copy.add_fields("", object);
     Ok(Partial { value: T::deserialize(&copy.root)?, skipped: copy.skipped })
 }

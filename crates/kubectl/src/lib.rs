@@ -100,9 +100,9 @@ pub fn run() -> ExitCode {
 
 fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
     match command {
-        Command::Adopt(it) => return it.run(&kubectl, kafka.as_deref()),
-        Command::Convert(it) => return it.run(kafka, kubectl.namespace),
-        Command::Restore(RestoreCommand::Cluster(it)) => return it.run(&kubectl, kafka.as_deref()),
+        Command::Adopt(args) => return args.run(&kubectl, kafka.as_deref()),
+        Command::Convert(args) => return args.run(kafka, kubectl.namespace),
+        Command::Restore(RestoreCommand::Cluster(args)) => return args.run(&kubectl, kafka.as_deref()),
         _ => {}
     }
 
@@ -130,18 +130,18 @@ fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
         Command::Topics => topics::list(&kubectl, &cluster),
         Command::Groups => groups::list(&kubectl, &cluster),
         Command::Balance => balance::show(&cluster),
-        Command::Tail(it) => it.run(&kubectl, &cluster),
-        Command::Produce(it) => it.run(&kubectl, &cluster),
-        Command::ResetOffsets(it) => it.run(&kubectl, &cluster),
-        Command::AbortHanging(it) => it.run(&kubectl, &cluster),
+        Command::Tail(args) => args.run(&kubectl, &cluster),
+        Command::Produce(args) => args.run(&kubectl, &cluster),
+        Command::ResetOffsets(args) => args.run(&kubectl, &cluster),
+        Command::AbortHanging(args) => args.run(&kubectl, &cluster),
         Command::Restart(_) | Command::Approve(_) if cluster.is_migrating() => {
             anyhow::bail!("the operator restarts no node until you run `kubectl ottla adopt --commit`")
         }
-        Command::Restart(it) => it.run(&kubectl, &cluster),
-        Command::Approve(it) => it.run(&kubectl, &cluster),
-        Command::Bundle(it) => it.run(&kubectl, &cluster),
-        Command::Backup(it) => it.run(&kubectl, &cluster),
-        Command::Restore(RestoreCommand::Topic(it)) => it.run(&kubectl, &cluster),
+        Command::Restart(args) => args.run(&kubectl, &cluster),
+        Command::Approve(args) => args.run(&kubectl, &cluster),
+        Command::Bundle(args) => args.run(&kubectl, &cluster),
+        Command::Backup(args) => args.run(&kubectl, &cluster),
+        Command::Restore(RestoreCommand::Topic(args)) => args.run(&kubectl, &cluster),
         Command::Adopt(_) | Command::Convert(_) | Command::Restore(RestoreCommand::Cluster(_)) => {
             unreachable!("they need no KafkaCluster")
         }

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    match called.file_stem().and_then(|name| name.to_str()) {
+    let invoked_as = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    match invoked_as.file_stem().and_then(|name| name.to_str()) {
         Some("kubectl-ottla") => ottla_kubectl::run(),
         Some("kubectl_complete-ottla") => ottla_kubectl::complete(),
         _ => ottla_tools::run(),

@@ -18,7 +18,7 @@ pub fn text<'a>(object: &'a Value, pointer: &str) -> &'a str {
 }
 
 pub fn has(object: &Value, pointer: &str) -> bool {
-    object.pointer(pointer).is_some_and(|it| !it.is_null())
+    object.pointer(pointer).is_some_and(|value| !value.is_null())
 }
 
 pub fn kind(object: &Value) -> &str {
@@ -56,7 +56,7 @@ pub fn list<'a>(object: &'a Value, pointer: &str) -> &'a [Value] {
 }
 
 pub fn has_reason(object: &Value, reason: &str) -> bool {
-    list(object, "/status/conditions").iter().any(|it| text(it, "/reason") == reason)
+    list(object, "/status/conditions").iter().any(|condition| text(condition, "/reason") == reason)
 }
 
 /// Creates the parents that are missing.

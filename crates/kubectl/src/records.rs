@@ -77,13 +77,13 @@ impl Tail {
         let tunnel = Tunnel::open(kubectl, cluster)?;
         let lines = self.consume(&tunnel)?;
 
-        let mut left = self.count.unwrap_or(usize::MAX);
-        while left > 0 {
+        let mut remaining = self.count.unwrap_or(usize::MAX);
+        while remaining > 0 {
             let line = lines.recv()?.context("the consumer stopped unexpectedly")?;
             let record: Record = serde_json::from_str(&line)?;
             if self.wants(&record) {
-                let shown = if self.json { &line } else { record.value.as_deref().unwrap_or("null") };
-                left = try_say(shown).map_or(0, |()| left - 1);
+                let output = if self.json { &line } else { record.value.as_deref().unwrap_or("null") };
+                remaining = try_say(output).map_or(0, |()| remaining - 1);
             }
         }
         Ok(())
@@ -100,9 +100,9 @@ impl Tail {
         let topic = format!("--topic={}", self.topic);
         for start in self.starts(tunnel, &topic)? {
             let mut consumer = tunnel.tool("console-consumer", &[&topic, "--output=json"])?;
-            let printed = tunnel.spawn(consumer.args(start))?;
+            let stdout = tunnel.spawn(consumer.args(start))?;
             let sender = sender.clone();
-            let lines = printed.lines().map_while(Result::ok).map(Some);
+            let lines = stdout.lines().map_while(Result::ok).map(Some);
             std::thread::spawn(move || lines.chain([None]).try_for_each(|line| sender.send(line)));
         }
         Ok(lines)
@@ -114,7 +114,7 @@ impl Tail {
         let described: Vec<Topic> = tunnel.ask("topics", &["--describe", topic])?;
         let described = described
             .into_iter()
-            .find(|it| it.topic == self.topic)
+            .find(|candidate| candidate.topic == self.topic)
             .context("the topic does not exist; `kubectl ottla topics` lists the topics")?;
 
         let time = match self.from {
@@ -123,17 +123,18 @@ impl Tail {
             Place::Time(time) => format!("--time={}", time.as_millisecond()),
         };
 
-        let exactly = format!("--topic={}", regex::escape(&self.topic));
+        let exact_topic = format!("--topic={}", regex::escape(&self.topic));
         // Fetch the end offsets first, so that records written between the two requests are not skipped.
-        let ends: Vec<Offset> = tunnel.ask("get-offsets", &[&exactly])?;
-        let found: Vec<Offset> = tunnel.ask("get-offsets", &[&exactly, &time])?;
+        let ends: Vec<Offset> = tunnel.ask("get-offsets", &[&exact_topic])?;
+        let at_time: Vec<Offset> = tunnel.ask("get-offsets", &[&exact_topic, &time])?;
 
         let start = |partition| {
-            let first = found.iter().chain(&ends).find(|it| it.partition == partition && it.offset >= 0);
-            let offset = first.map_or("latest".to_owned(), |it| it.offset.to_string());
+            let first =
+                at_time.iter().chain(&ends).find(|entry| entry.partition == partition && entry.offset >= 0);
+            let offset = first.map_or("latest".to_owned(), |entry| entry.offset.to_string());
             vec![format!("--partition={partition}"), format!("--offset={offset}")]
         };
-        Ok(described.partitions.iter().map(|it| start(it.partition)).collect())
+        Ok(described.partitions.iter().map(|entry| start(entry.partition)).collect())
     }
 }
 
@@ -171,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_are_read_as_people_write_them() {
+    fn parses_durations_timestamps_and_keywords() {
         let seconds_ago = |text: &str| match text.parse() {
             Ok(Place::Time(time)) => Timestamp::now().as_second() - time.as_second(),
             other => panic!("{other:?}"),

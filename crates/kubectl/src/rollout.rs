@@ -39,7 +39,12 @@ struct Following {
 
 impl Restart {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-        if cluster.status.conditions.iter().any(|it| matches!(&*it.reason, "Paused" | "Pausing")) {
+        if cluster
+            .status
+            .conditions
+            .iter()
+            .any(|condition| matches!(&*condition.reason, "Paused" | "Pausing"))
+        {
             bail!(
                 "KafkaCluster {} is hibernated; to start it, set spec.mode to running",
                 cluster.metadata.name
@@ -57,13 +62,13 @@ impl Restart {
             let pod = node
                 .with_context(|| format!("node {id} does not exist; `kubectl ottla status` lists the nodes"))?
                 .pod();
-            pods.retain(|it| it.metadata.name == pod);
+            pods.retain(|candidate| candidate.metadata.name == pod);
             target = format!("pod/{pod}");
         }
 
-        let wish = jiff::Timestamp::now().to_string();
-        kubectl.run(&["annotate", "--overwrite", &target, &format!("{}={wish}", names::RESTART)])?;
-        self.following.follow(kubectl, cluster, &pods, |plan| plan.restart.as_ref() == Some(&wish))
+        let requested_at = jiff::Timestamp::now().to_string();
+        kubectl.run(&["annotate", "--overwrite", &target, &format!("{}={requested_at}", names::RESTART)])?;
+        self.following.follow(kubectl, cluster, &pods, |plan| plan.restart.as_ref() == Some(&requested_at))
     }
 }
 
@@ -73,7 +78,11 @@ impl Approve {
         say(status::plan(plan));
         self.consent.ask("Approve this plan?")?;
 
-        let nodes = cluster.status.nodes.iter().filter(|node| plan.nodes.iter().any(|it| it.node == node.id));
+        let nodes = cluster
+            .status
+            .nodes
+            .iter()
+            .filter(|node| plan.nodes.iter().any(|planned| planned.node == node.id));
         let planned = Vec::from_iter(nodes.map(|node| node.pod()));
         let mut pods = cluster.pods(kubectl)?;
         pods.retain(|pod| planned.contains(&pod.metadata.name));
@@ -84,7 +93,7 @@ impl Approve {
             &cluster.reference(),
             &format!("{}={}", names::APPROVE, plan.id),
         ])?;
-        self.following.follow(kubectl, cluster, &pods, |now| now.approved || now.id != plan.id)
+        self.following.follow(kubectl, cluster, &pods, |current| current.approved || current.id != plan.id)
     }
 }
 
@@ -95,36 +104,36 @@ impl Following {
         &self,
         kubectl: &Kubectl,
         cluster: &Cluster,
-        old: &[Pod],
-        has_heard: impl Fn(&PlanStatus) -> bool,
+        old_pods: &[Pod],
+        is_acknowledged: impl Fn(&PlanStatus) -> bool,
     ) -> anyhow::Result<()> {
         if self.no_wait {
             return Ok(());
         }
 
-        let began = Instant::now();
-        let mut told = String::new();
+        let start = Instant::now();
+        let mut last_line = String::new();
         loop {
             let pods = cluster.pods(kubectl)?;
-            let now = cluster.again(kubectl)?;
-            let is_new = |old: &&Pod| {
+            let current = cluster.again(kubectl)?;
+            let is_replaced = |old: &&Pod| {
                 let pod = pods.iter().find(|pod| pod.metadata.name == old.metadata.name);
                 pod.is_some_and(|pod| pod.metadata.uid != old.metadata.uid && pod.is_ready())
             };
-            let done = old.iter().filter(is_new).count();
+            let restarted = old_pods.iter().filter(is_replaced).count();
 
-            if let Some((_, rollout)) = now.held().filter(|(plan, _)| has_heard(plan)) {
+            if let Some((_, rollout)) = current.held().filter(|(plan, _)| is_acknowledged(plan)) {
                 bail!("the restart plan is blocked: {}", rollout.reason.as_deref().unwrap_or_default());
             }
 
-            let step = why::findings(&now, &[]).first().map(why::Finding::headline).unwrap_or_default();
-            let line = format!("{done} of {} restarted  {step}", old.len());
-            if line != told {
-                say(format!("{:4} s  {}", began.elapsed().as_secs(), line.trim_end()));
-                told = line;
+            let step = why::findings(&current, &[]).first().map(why::Finding::headline).unwrap_or_default();
+            let line = format!("{restarted} of {} restarted  {step}", old_pods.len());
+            if line != last_line {
+                say(format!("{:4} s  {}", start.elapsed().as_secs(), line.trim_end()));
+                last_line = line;
             }
 
-            if done == old.len() {
+            if restarted == old_pods.len() {
                 return Ok(());
             }
             std::thread::sleep(Duration::from_secs(2));

@@ -20,17 +20,17 @@ pub fn say(line: impl AsRef<str>) {
 }
 
 fn printable(text: &str) -> String {
-    let shown = |it: char| match it {
-        '\n' | '\t' => it.to_string(),
-        _ if it.is_control() => it.escape_default().to_string(),
-        _ => it.to_string(),
+    let escape = |character: char| match character {
+        '\n' | '\t' => character.to_string(),
+        _ if character.is_control() => character.escape_default().to_string(),
+        _ => character.to_string(),
     };
-    text.chars().map(shown).collect()
+    text.chars().map(escape).collect()
 }
 
 /// Formats a table in the style of kubectl.
-pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
-    let rows: Vec<_> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
+pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let rows: Vec<_> = std::iter::once(header.map(str::to_owned)).chain(rows).collect();
     let mut widths = [0; N];
     for row in &rows {
         widths.iter_mut().zip(row).for_each(|(width, cell)| *width = cell.chars().count().max(*width));
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn text_does_not_steer_a_terminal() {
+    fn escapes_control_characters() {
         assert_eq!(printable("a\tb\u{1b}[2J\r"), "a\tb\\u{1b}[2J\\r");
     }
 }

@@ -36,12 +36,12 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         let rows = cluster
             .adoption_nodes()
             .iter()
-            .map(|it| [it.id.to_string(), it.hostname.clone(), it.state.as_str().to_owned()]);
+            .map(|node| [node.id.to_string(), node.hostname.clone(), node.state.as_str().to_owned()]);
         say(format!("\n{}\n", table(["NODE", "OLD POD", "ADOPTION"], rows)));
     } else {
         say(format!("\n{}\n\n{}\n", nodes(cluster), listeners(cluster)));
     }
-    cluster.status.plan.iter().for_each(|it| say(format!("{}\n", plan(it))));
+    cluster.status.plan.iter().for_each(|restart_plan| say(format!("{}\n", plan(restart_plan))));
     if !members.tenants.is_empty() {
         say(format!("{}\n", tenants(&members.tenants)));
     }
@@ -75,18 +75,18 @@ fn tenants(tenants: &[KafkaTenant]) -> String {
     rows.sort_by_key(|[.., state]| state == "Ready");
     rows.truncate(MOST_TENANTS);
 
-    let shown = table(["TENANT", "PREFIX", "TOPICS", "PARTITIONS", "USERS", "STATE"], rows);
+    let output = table(["TENANT", "PREFIX", "TOPICS", "PARTITIONS", "USERS", "STATE"], rows);
     match tenants.len().saturating_sub(MOST_TENANTS) {
-        0 => shown,
-        more => format!("{shown}\nand {more} more: kubectl get kafkatenants.ottla.dev"),
+        0 => output,
+        more => format!("{output}\nand {more} more: kubectl get kafkatenants.ottla.dev"),
     }
 }
 
 fn tenant_row(tenant: &KafkaTenant) -> [String; 6] {
     let status = tenant.status.as_ref();
-    let usage = status.and_then(|it| it.usage);
-    let ready = status.and_then(|it| conditions::of(ConditionType::Ready, &it.conditions));
-    let of_limit = |used: Option<i64>, limit: Option<i64>| match (used, limit) {
+    let usage = status.and_then(|status| status.usage);
+    let ready = status.and_then(|status| conditions::of(ConditionType::Ready, &status.conditions));
+    let format_usage = |used: Option<i64>, limit: Option<i64>| match (used, limit) {
         (Some(used), Some(limit)) => format!("{used}/{limit}"),
         (Some(used), None) => used.to_string(),
         (None, _) => "-".to_owned(),
@@ -95,10 +95,10 @@ fn tenant_row(tenant: &KafkaTenant) -> [String; 6] {
     [
         tenant.metadata.name.clone().unwrap_or_default(),
         tenant.spec.prefix.clone(),
-        of_limit(usage.map(|it| it.topics), tenant.limits().topics),
-        of_limit(usage.map(|it| it.partitions), tenant.limits().partitions),
-        of_limit(usage.map(|it| it.users), tenant.limits().users),
-        ready.map_or("NotSeen", |it| it.reason.as_str()).to_owned(),
+        format_usage(usage.map(|usage| usage.topics), tenant.limits().topics),
+        format_usage(usage.map(|usage| usage.partitions), tenant.limits().partitions),
+        format_usage(usage.map(|usage| usage.users), tenant.limits().users),
+        ready.map_or("NotSeen", |condition| condition.reason.as_str()).to_owned(),
     ]
 }
 
@@ -107,15 +107,19 @@ fn tiered_storage(cluster: &Cluster) {
 
     say(format!("Tiered storage: {}", store.location));
     say_problems(cluster, &[ConditionType::StoreReachable, ConditionType::StoreFenced]);
-    if let Some(it) = &store.usage {
-        say(format!("  {} MiB uploaded, {} MiB waiting", it.remote_bytes >> 20, it.copy_lag_bytes >> 20));
+    if let Some(usage) = &store.usage {
+        say(format!(
+            "  {} MiB uploaded, {} MiB waiting",
+            usage.remote_bytes >> 20,
+            usage.copy_lag_bytes >> 20
+        ));
     }
 }
 
 fn backup(cluster: &Cluster) {
     let Some(backup) = &cluster.status.backup else { return };
     let [oldest, newest, drill] = [&backup.oldest_point, &backup.newest_point, &backup.last_drill]
-        .map(|it| it.as_deref().unwrap_or("none"));
+        .map(|time| time.as_deref().unwrap_or("none"));
 
     say(format!("Backup: {}\n  Oldest point: {oldest}, newest: {newest}", backup.location));
     say(format!("  Last drill: {drill}, Secrets: {}", backup.secrets));
@@ -127,9 +131,11 @@ fn backup(cluster: &Cluster) {
 
 /// The findings at the top are truncated, so each section lists its own problems.
 fn say_problems(cluster: &Cluster, types: &[ConditionType]) {
-    let present = types.iter().filter_map(|it| conditions::of(*it, &cluster.status.conditions));
-    let reasons: Vec<_> =
-        present.filter(|it| conditions::is_abnormal(it)).map(|it| it.reason.as_str()).collect();
+    let present = types.iter().filter_map(|type_| conditions::of(*type_, &cluster.status.conditions));
+    let reasons: Vec<_> = present
+        .filter(|condition| conditions::is_abnormal(condition))
+        .map(|condition| condition.reason.as_str())
+        .collect();
     if !reasons.is_empty() {
         say(format!("  Problems: {}", reasons.join(", ")));
     }
@@ -152,7 +158,7 @@ fn restore(status: &RestoreStatus) {
 
     if let Some(held @ 1..) = status.held_topics {
         say(format!("Topics with a retention hold: {held}"));
-        let holds = status.retention_holds.iter().map(|it| format!("{} until {}", it.topic, it.until));
+        let holds = status.retention_holds.iter().map(|hold| format!("{} until {}", hold.topic, hold.until));
         say_some(holds.collect(), "backup status");
     }
 }
@@ -166,28 +172,28 @@ fn say_some(lines: Vec<String>, command: &str) {
 }
 
 fn nodes(cluster: &Cluster) -> String {
-    let word = |is: bool| if is { "yes" } else { "no" }.to_owned();
-    let rows = cluster.status.nodes.iter().map(|it| {
+    let yes_no = |flag: bool| if flag { "yes" } else { "no" }.to_owned();
+    let rows = cluster.status.nodes.iter().map(|node| {
         let voters = &cluster.status.voters;
-        let votes = if voters.is_empty() { "unknown".to_owned() } else { word(voters.contains(&it.id)) };
+        let voter = if voters.is_empty() { "unknown".to_owned() } else { yes_no(voters.contains(&node.id)) };
         [
-            it.id.to_string(),
-            it.pod(),
-            it.pool.clone(),
-            word(it.ready),
-            votes,
-            it.pending.clone().unwrap_or_default(),
+            node.id.to_string(),
+            node.pod(),
+            node.pool.clone(),
+            yes_no(node.ready),
+            voter,
+            node.pending.clone().unwrap_or_default(),
         ]
     });
     table(["NODE", "POD", "POOL", "READY", "VOTER", "PENDING"], rows)
 }
 
 fn listeners(cluster: &Cluster) -> String {
-    let rows = cluster.status.listeners.iter().map(|it| {
+    let rows = cluster.status.listeners.iter().map(|listener| {
         [
-            it.name.clone(),
-            it.security_protocol.clone().unwrap_or_default(),
-            it.bootstrap_servers.clone().unwrap_or_default(),
+            listener.name.clone(),
+            listener.security_protocol.clone().unwrap_or_default(),
+            listener.bootstrap_servers.clone().unwrap_or_default(),
         ]
     });
     table(["LISTENER", "PROTOCOL", "BOOTSTRAP"], rows)
@@ -195,17 +201,17 @@ fn listeners(cluster: &Cluster) -> String {
 
 /// Formats the nodes to restart, in order, with the reasons.
 pub fn plan(plan: &PlanStatus) -> String {
-    let rows = plan
-        .nodes
-        .iter()
-        .map(|it| [it.node.to_string(), it.changes.join(", "), it.at_risk.clone().unwrap_or_default()]);
+    let rows = plan.nodes.iter().map(|restart| {
+        [restart.node.to_string(), restart.changes.join(", "), restart.at_risk.clone().unwrap_or_default()]
+    });
     format!("Plan {}:\n{}", plan.id, table(["NODE", "RESTART REASON", "AT RISK"], rows))
 }
 
 fn partitions(topics: &[Topic]) {
-    let count: usize = topics.iter().map(|it| it.partitions.len()).sum();
-    let lacking = topics.iter().map(|it| (&it.topic, it.lacks())).filter(|(_, lacks)| !lacks.is_empty());
-    let lines: Vec<_> = lacking.map(|(topic, lacks)| format!("{topic}: {lacks}")).collect();
+    let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
+    let unhealthy =
+        topics.iter().map(|topic| (&topic.topic, topic.lacks())).filter(|(_, problems)| !problems.is_empty());
+    let lines: Vec<_> = unhealthy.map(|(topic, problems)| format!("{topic}: {problems}")).collect();
 
     let state = if lines.is_empty() { "all are fully replicated." } else { "these topics have problems:" };
     say(format!("Topics: {}, partitions: {count}; {state}", topics.len()));
@@ -244,9 +250,9 @@ mod tests {
         let mut all = vec![tenant("Ready"); 199];
         all.push(tenant("LimitExceeded"));
 
-        let shown = tenants(&all);
-        let first = Vec::from_iter(shown.lines().nth(1).unwrap().split_whitespace());
+        let output = tenants(&all);
+        let first = Vec::from_iter(output.lines().nth(1).unwrap().split_whitespace());
         assert_eq!(first, ["shop", "shop.", "3/2", "6", "1", "LimitExceeded"]);
-        assert!(shown.ends_with("and 190 more: kubectl get kafkatenants.ottla.dev"));
+        assert!(output.ends_with("and 190 more: kubectl get kafkatenants.ottla.dev"));
     }
 }

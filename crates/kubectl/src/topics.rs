@@ -31,17 +31,26 @@ impl Topic {
 
     /// Summarizes the offline and under-replicated partitions. Empty if there are none.
     pub fn lacks(&self) -> String {
-        let (led, offline): (Vec<_>, Vec<_>) = self.partitions.iter().partition(|it| it.leader.is_some());
-        let behind = led.iter().filter(|it| it.isr.len() < it.replicas.len()).count();
-        let counts = [(offline.len(), "offline"), (behind, "under-replicated")];
-        Vec::from_iter(counts.iter().filter(|it| it.0 > 0).map(|(count, what)| format!("{count} {what}")))
-            .join(", ")
+        let (online, offline): (Vec<_>, Vec<_>) =
+            self.partitions.iter().partition(|partition| partition.leader.is_some());
+        let under_replicated =
+            online.iter().filter(|partition| partition.isr.len() < partition.replicas.len()).count();
+        let counts = [(offline.len(), "offline"), (under_replicated, "under-replicated")];
+        Vec::from_iter(
+            counts.iter().filter(|(count, _)| *count > 0).map(|(count, state)| format!("{count} {state}")),
+        )
+        .join(", ")
     }
 }
 
 pub fn list(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-    let rows = Topic::all(&Tunnel::open(kubectl, cluster)?)?.into_iter().map(|it| {
-        [it.topic.clone(), it.partitions.len().to_string(), it.replication_factor.to_string(), it.lacks()]
+    let rows = Topic::all(&Tunnel::open(kubectl, cluster)?)?.into_iter().map(|topic| {
+        [
+            topic.topic.clone(),
+            topic.partitions.len().to_string(),
+            topic.replication_factor.to_string(),
+            topic.lacks(),
+        ]
     });
     say(table(["TOPIC", "PARTITIONS", "REPLICAS", "PROBLEMS"], rows));
     Ok(())
@@ -55,10 +64,10 @@ mod tests {
     fn a_partition_without_a_leader_counts_once() {
         let partition =
             |leader, isr: &[i32]| Partition { partition: 0, leader, replicas: vec![1, 2], isr: isr.to_vec() };
-        let lacks = |partitions| Topic { topic: String::new(), replication_factor: 2, partitions }.lacks();
+        let problems = |partitions| Topic { topic: String::new(), replication_factor: 2, partitions }.lacks();
 
-        assert_eq!(lacks(vec![partition(Some(1), &[1, 2])]), "");
+        assert_eq!(problems(vec![partition(Some(1), &[1, 2])]), "");
         let both = vec![partition(None, &[]), partition(Some(1), &[1])];
-        assert_eq!(lacks(both), "1 offline, 1 under-replicated");
+        assert_eq!(problems(both), "1 offline, 1 under-replicated");
     }
 }

@@ -35,23 +35,23 @@ impl AbortHanging {
         let tunnel = Tunnel::open(kubectl, cluster)?;
 
         // A set, because every replica of a partition lists the same transactions.
-        let mut all = BTreeSet::<Hanging>::new();
+        let mut hanging = BTreeSet::<Hanging>::new();
         let pods = cluster.pods(kubectl)?;
         let brokers = pods.iter().filter(|pod| pod.is_ready() && pod.is_broker());
         for id in brokers.filter_map(|pod| pod.metadata.labels.get(names::NODE)) {
-            all.extend(tunnel.ask::<Hanging>(TOOL, &["find-hanging", "--broker-id", id, SILENT])?);
+            hanging.extend(tunnel.ask::<Hanging>(TOOL, &["find-hanging", "--broker-id", id, SILENT])?);
         }
-        if all.is_empty() {
+        if hanging.is_empty() {
             say("No hanging transactions found.");
             return Ok(());
         }
 
-        let rows = all.iter().map(|it| {
+        let rows = hanging.iter().map(|transaction| {
             [
-                it.topic.clone(),
-                it.partition.to_string(),
-                it.start_offset.to_string(),
-                it.producer_id.to_string(),
+                transaction.topic.clone(),
+                transaction.partition.to_string(),
+                transaction.start_offset.to_string(),
+                transaction.producer_id.to_string(),
             ]
         });
         say(table(["TOPIC", "PARTITION", "FROM OFFSET", "PRODUCER"], rows));
@@ -59,13 +59,13 @@ impl AbortHanging {
             "Abort these transactions? Consumers with read_committed will never receive their records.",
         )?;
 
-        for Hanging { topic, partition, start_offset, .. } in all {
-            let place = [
+        for Hanging { topic, partition, start_offset, .. } in hanging {
+            let options = [
                 ("topic", topic.clone()),
                 ("partition", partition.to_string()),
                 ("start-offset", start_offset.to_string()),
             ];
-            let [name, number, offset] = place.map(|(option, value)| format!("--{option}={value}"));
+            let [name, number, offset] = options.map(|(option, value)| format!("--{option}={value}"));
             tunnel.ask::<serde_json::Value>(TOOL, &["abort", &name, &number, &offset])?;
             say(format!("Aborted the transaction at offset {start_offset} of {topic}-{partition}."));
         }

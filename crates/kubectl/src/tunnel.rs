@@ -48,10 +48,10 @@ impl Traces {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
             let mut signal = runtime.block_on(async { signal(kind) })?;
-            let traces = Arc::clone(&self);
+            let resources = Arc::clone(&self);
             runtime.spawn(async move {
                 signal.recv().await;
-                traces.remove();
+                resources.remove();
                 std::process::exit(128 + kind.as_raw_value());
             });
         }
@@ -72,7 +72,7 @@ impl Tunnel {
     pub fn open(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Self> {
         cluster.ensure_readable("/spec/adoption")?;
         ensure!(
-            cluster.adoption_nodes().iter().all(|it| it.state == AdoptedNodeState::Adopted),
+            cluster.adoption_nodes().iter().all(|node| node.state == AdoptedNodeState::Adopted),
             "not all nodes are adopted yet; finish `kubectl ottla adopt`, or use Kafka's tools"
         );
 
@@ -89,10 +89,10 @@ impl Tunnel {
         let forwards = started.collect::<anyhow::Result<Vec<_>>>()?;
 
         let mut addresses = BTreeMap::new();
-        for (pod, said) in pods.iter().map(|pod| &pod.metadata).zip(forwards) {
+        for (pod, stdout) in pods.iter().map(|pod| &pod.metadata).zip(forwards) {
             let node = pod.name.strip_suffix("-0").unwrap_or(&pod.name);
-            let local =
-                local_address(said).with_context(|| format!("failed to port-forward to pod {}", pod.name))?;
+            let local = local_address(stdout)
+                .with_context(|| format!("failed to port-forward to pod {}", pod.name))?;
             addresses.insert(format!("{node}.{}.svc:{PORT}", pod.namespace), local);
         }
         tunnel.bootstrap = Vec::from_iter(addresses.values().cloned()).join(",");
@@ -117,18 +117,18 @@ impl Tunnel {
         aws_lc_rs::rand::fill(&mut random).map_err(|_| anyhow!("failed to generate random bytes"))?;
         let file = std::env::temp_dir().join(format!("kubectl-ottla-{:x}", u64::from_be_bytes(random)));
 
-        let traces = Arc::new(Traces { children: Mutex::default(), file });
-        Arc::clone(&traces).remove_at_a_signal()?;
-        Ok(Self { traces, bootstrap: String::new() })
+        let resources = Arc::new(Traces { children: Mutex::default(), file });
+        Arc::clone(&resources).remove_at_a_signal()?;
+        Ok(Self { traces: resources, bootstrap: String::new() })
     }
 
     /// Starts a process that is killed when the tunnel closes. Returns its stdout.
     pub fn spawn(&self, command: &mut Command) -> anyhow::Result<BufReader<ChildStdout>> {
         let mut children = self.traces.children.lock().unwrap_or_else(PoisonError::into_inner);
         let mut child = command.stdout(Stdio::piped()).spawn()?;
-        let printed = child.stdout.take().context("failed to capture the output of a child process")?;
+        let stdout = child.stdout.take().context("failed to capture the output of a child process")?;
         children.push(child);
-        Ok(BufReader::new(printed))
+        Ok(BufReader::new(stdout))
     }
 
     /// Builds the command for one of Kafka's tools. `name` can include a subcommand.
@@ -141,17 +141,17 @@ impl Tunnel {
 
     /// Runs a tool and parses its JSON output. On failure, the error message is its stderr.
     pub fn ask<T: DeserializeOwned>(&self, name: &str, arguments: &[&str]) -> anyhow::Result<Vec<T>> {
-        let done = self.tool(name, arguments)?.args(["--output", "json"]).output()?;
-        ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr).trim());
-        Ok(serde_json::Deserializer::from_slice(&done.stdout).into_iter().collect::<Result<_, _>>()?)
+        let output = self.tool(name, arguments)?.args(["--output", "json"]).output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
+        Ok(serde_json::Deserializer::from_slice(&output.stdout).into_iter().collect::<Result<_, _>>()?)
     }
 }
 
 /// Parses the local address from `Forwarding from 127.0.0.1:40123 -> 9091`.
-pub fn local_address(mut said: BufReader<ChildStdout>) -> Option<String> {
+pub fn local_address(mut stdout: BufReader<ChildStdout>) -> Option<String> {
     let mut line = String::new();
-    said.read_line(&mut line).ok()?;
+    stdout.read_line(&mut line).ok()?;
     // Keep draining the pipe: kubectl logs each connection, and exits if its stdout is closed.
-    std::thread::spawn(move || io::copy(&mut said, &mut io::sink()));
+    std::thread::spawn(move || io::copy(&mut stdout, &mut io::sink()));
     line.split_whitespace().find(|word| word.starts_with("127.0.0.1:")).map(str::to_owned)
 }

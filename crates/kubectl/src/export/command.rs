@@ -36,7 +36,7 @@ impl Export {
         let reference = cluster.reference();
         let resource = kubectl.get(&reference)?.context("the cluster has been deleted")?;
         let export = plan(&resource, &read_objects(kubectl, &cluster.metadata.name)?, now)?;
-        export.warnings.iter().for_each(|it| eprintln!("WARN {it}"));
+        export.warnings.iter().for_each(|warning| eprintln!("WARN {warning}"));
 
         let content = format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": export.items}));
         self.write(content.as_bytes())
@@ -71,7 +71,7 @@ pub fn print_manifests(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<(
 
     let mut warnings = Vec::new();
     let members = members::select(&resource, &objects, &mut warnings);
-    warnings.iter().for_each(|it| eprintln!("WARN {it}"));
+    warnings.iter().for_each(|warning| eprintln!("WARN {warning}"));
 
     let resources = [&resource].into_iter().chain(members).map(manifest).collect();
     let yaml = ottla_convert::Conversion { resources, findings: Vec::new() }.yaml();
@@ -86,7 +86,7 @@ pub fn read_objects(kubectl: &Kubectl, cluster: &str) -> anyhow::Result<Vec<Valu
     objects.extend(tenants(kubectl)?);
 
     // Without tenants, an export must not need a permission on ConfigMaps.
-    let has_tenants = objects.iter().any(|it| kind(it) == TENANT);
+    let has_tenants = objects.iter().any(|object| kind(object) == TENANT);
     match kubectl.get(&format!("configmap/{}", names::tenant_user_record(cluster))) {
         Err(error) if !has_tenants && error.to_string().contains("(Forbidden)") => {
             eprintln!("WARN failed to check for users of deleted tenants: {error}");

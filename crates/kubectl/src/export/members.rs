@@ -21,9 +21,13 @@ pub fn is_member(object: &Value, cluster: &Value) -> bool {
 
 /// The cluster's members, with a warning for each one that is left out.
 pub fn select<'a>(cluster: &Value, objects: &'a [Value], warnings: &mut Vec<String>) -> Vec<&'a Value> {
-    let mut members: Vec<_> = objects.iter().filter(|it| is_member(it, cluster)).collect();
-    let owned_topics: BTreeSet<&str> =
-        members.iter().copied().filter(|it| kind(it) == TOPIC && is_in_effect(it)).map(topic_name).collect();
+    let mut members: Vec<_> = objects.iter().filter(|object| is_member(object, cluster)).collect();
+    let owned_topics: BTreeSet<&str> = members
+        .iter()
+        .copied()
+        .filter(|member| kind(member) == TOPIC && is_in_effect(member))
+        .map(topic_name)
+        .collect();
 
     members.retain(|member| {
         let Some(cause) = objection(member, &owned_topics) else { return true };
@@ -52,7 +56,7 @@ fn objection(member: &Value, owned_topics: &BTreeSet<&str>) -> Option<String> {
         let access = if kind(member) == USER { ". Its access may still be in the backup" } else { "" };
         return Some(format!("it is being deleted{access}"));
     }
-    if let Some(reason) = REJECTIONS.iter().find(|it| has_reason(member, it)) {
+    if let Some(reason) = REJECTIONS.iter().find(|reason| has_reason(member, reason)) {
         return Some(format!("it is rejected with {reason}. Correct or delete it"));
     }
     if kind(member) != TOPIC || is_in_effect(member) {

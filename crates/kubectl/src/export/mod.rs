@@ -56,7 +56,7 @@ pub enum ExportError {
 pub fn plan(cluster: &Value, objects: &[Value], now: Timestamp) -> Result<ClusterExport, ExportError> {
     check_restorable(cluster)?;
 
-    let started_empty = status_warnings(cluster).filter(|it| it.starts_with(STARTED_EMPTY));
+    let started_empty = status_warnings(cluster).filter(|warning| warning.starts_with(STARTED_EMPTY));
     let mut warnings: Vec<String> = started_empty.map(str::to_owned).collect();
     let resources = resources(cluster, objects, now, &mut warnings);
     let secrets = secrets(name(cluster), &resources, objects, &mut warnings);
@@ -75,8 +75,8 @@ fn check_restorable(cluster: &Value) -> Result<(), ExportError> {
 
     let is_observed =
         cluster.pointer("/status/observedGeneration") == cluster.pointer("/metadata/generation");
-    let is_rejected = SPEC_REJECTIONS.iter().any(|it| has_reason(cluster, it));
-    let is_waiting = status_warnings(cluster).any(|it| it.starts_with("spec.backup"));
+    let is_rejected = SPEC_REJECTIONS.iter().any(|reason| has_reason(cluster, reason));
+    let is_waiting = status_warnings(cluster).any(|warning| warning.starts_with("spec.backup"));
     if !is_observed || is_rejected || is_waiting {
         return Err(ExportError::SpecNotInEffect);
     }
@@ -88,20 +88,22 @@ fn status_warnings(cluster: &Value) -> impl Iterator<Item = &str> {
 }
 
 fn resources(cluster: &Value, objects: &[Value], now: Timestamp, warnings: &mut Vec<String>) -> Vec<Value> {
-    let used = ["/spec/backup/store", "/spec/tieredStorage/store"].map(|it| text(cluster, it));
-    let stores = objects.iter().filter(|it| kind(it) == STORE && used.contains(&name(it))).cloned();
+    let used = ["/spec/backup/store", "/spec/tieredStorage/store"].map(|pointer| text(cluster, pointer));
+    let stores =
+        objects.iter().filter(|object| kind(object) == STORE && used.contains(&name(object))).cloned();
     let record = tenant_user_record(cluster, objects).cloned();
 
     // The operator revokes the recorded users of a tenant that is missing when the cluster starts.
-    let members = members::select(cluster, objects, warnings).into_iter().map(|it| members::marked(it, now));
-    let (tenants, members): (Vec<Value>, Vec<Value>) = members.partition(|it| kind(it) == TENANT);
+    let members =
+        members::select(cluster, objects, warnings).into_iter().map(|member| members::marked(member, now));
+    let (tenants, members): (Vec<Value>, Vec<Value>) = members.partition(|member| kind(member) == TENANT);
 
     stores.chain(tenants).chain(record).chain([restoring(cluster, objects)]).chain(members).collect()
 }
 
 fn tenant_user_record<'a>(cluster: &Value, objects: &'a [Value]) -> Option<&'a Value> {
     let record = names::tenant_user_record(name(cluster));
-    objects.iter().find(|it| kind(it) == CONFIG_MAP && name(it) == record)
+    objects.iter().find(|object| kind(object) == CONFIG_MAP && name(object) == record)
 }
 
 /// The cluster that restores the backup of `old`.
@@ -129,7 +131,7 @@ fn restoring(old: &Value, objects: &[Value]) -> Value {
 /// The value of [`RESTORE_CAS`] for the CA Secrets among `objects`.
 pub(crate) fn ca_fingerprints(cluster: &str, objects: &[Value]) -> String {
     let entry = |secret: String| {
-        let found = objects.iter().find(|it| kind(it) == SECRET && name(it) == secret)?;
+        let found = objects.iter().find(|object| kind(object) == SECRET && name(object) == secret)?;
         Some(format!("{secret}={}", fingerprint(signing_ca(found)?.as_bytes())))
     };
     Vec::from_iter(ca_secrets(cluster).into_iter().filter_map(entry)).join(",")
@@ -147,11 +149,14 @@ fn secrets<'a>(
     objects: &'a [Value],
     warnings: &mut Vec<String>,
 ) -> Vec<&'a Value> {
-    let referenced: BTreeSet<&str> =
-        resources.iter().filter_map(|it| it.get("spec")).flat_map(|it| secret_names(it, false)).collect();
-    let all = objects.iter().filter(|it| kind(it) == SECRET);
+    let referenced: BTreeSet<&str> = resources
+        .iter()
+        .filter_map(|resource| resource.get("spec"))
+        .flat_map(|spec| secret_names(spec, false))
+        .collect();
+    let all = objects.iter().filter(|object| kind(object) == SECRET);
     let secrets: Vec<_> =
-        all.filter(|it| is_generated(cluster, it) || referenced.contains(name(it))).collect();
+        all.filter(|secret| is_generated(cluster, secret) || referenced.contains(name(secret))).collect();
 
     let found: BTreeSet<&str> = secrets.iter().copied().map(name).collect();
     for missing in referenced.difference(&found) {
@@ -165,8 +170,10 @@ fn secret_names(value: &Value, is_reference: bool) -> Vec<&str> {
     let refers = |key: &str| key.to_lowercase().contains("secret") || (is_reference && key == "name");
     match value {
         Value::String(name) if is_reference => vec![name],
-        Value::Array(items) => items.iter().flat_map(|it| secret_names(it, is_reference)).collect(),
-        Value::Object(fields) => fields.iter().flat_map(|(key, it)| secret_names(it, refers(key))).collect(),
+        Value::Array(items) => items.iter().flat_map(|item| secret_names(item, is_reference)).collect(),
+        Value::Object(fields) => {
+            fields.iter().flat_map(|(key, child)| secret_names(child, refers(key))).collect()
+        }
         _ => Vec::new(),
     }
 }
@@ -196,12 +203,13 @@ pub(crate) fn portable(object: &Value) -> Value {
 }
 
 fn versions_digest(cluster: &Value, objects: &[Value]) -> String {
-    let tenants =
-        Vec::from_iter(objects.iter().filter(|it| kind(it) == TENANT && members::is_member(it, cluster)));
+    let tenants = Vec::from_iter(
+        objects.iter().filter(|object| kind(object) == TENANT && members::is_member(object, cluster)),
+    );
     let record = tenant_user_record(cluster, objects).filter(|_| !tenants.is_empty());
 
     let mut versions = ExportedVersions::default();
-    for object in objects.iter().filter(|it| is_generated(name(cluster), it)).chain(record) {
+    for object in objects.iter().filter(|object| is_generated(name(cluster), object)).chain(record) {
         versions.add(name(object), text(object, "/metadata/resourceVersion"));
     }
     for tenant in tenants {

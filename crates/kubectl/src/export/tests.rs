@@ -14,7 +14,7 @@ fn exported(mut cluster: Value, objects: &[Value]) -> Result<ClusterExport, Expo
 }
 
 fn select(cluster: Value, objects: &[Value]) -> Option<Vec<Value>> {
-    exported(cluster, objects).ok().map(|it| it.items)
+    exported(cluster, objects).ok().map(|export| export.items)
 }
 
 fn hibernated() -> Value {
@@ -68,7 +68,7 @@ fn an_export_has_this_clusters_objects_and_restores_its_own_backup() {
     ];
     let secrets =
         ["demo-admin-ca", "demo-2-admin-ca", "demo-main-0-admin", "given", "password", "keys", "old-keys"];
-    others.extend(secrets.map(|it| object("Secret", it, &Value::Null)));
+    others.extend(secrets.map(|name| object("Secret", name, &Value::Null)));
 
     let items = select(object("KafkaCluster", "demo", &spec), &others).unwrap();
 
@@ -98,9 +98,9 @@ fn owners_are_marked_and_rejected_resources_are_left_out_with_a_warning() {
     let export = exported(hibernated(), &objects).unwrap();
 
     assert_eq!(Vec::from_iter(export.items.iter().map(name)), ["shop", "demo", "ledger", "new", "app"]);
-    let owners = export.items.iter().filter_map(|it| annotation(it, names::OWNER));
+    let owners = export.items.iter().filter_map(|item| annotation(item, names::OWNER));
     assert_eq!(Vec::from_iter(owners), ["shop", "ledger", "app"]);
-    let warned = export.warnings.iter().filter_map(|it| it.split(' ').nth(1));
+    let warned = export.warnings.iter().filter_map(|warning| warning.split(' ').nth(1));
     assert_eq!(Vec::from_iter(warned), ["ads", "clicks", "asleep", "undelete", "copy"]);
 }
 
@@ -115,7 +115,7 @@ fn another_export_does_not_grant_withheld_access() {
     annotate(&mut withheld, EXPORTED_AT, "earlier");
     let items = select(hibernated(), &[withheld, member(USER, "app", json!({}), Value::Null)]).unwrap();
 
-    let times = items.iter().filter_map(|it| annotation(it, EXPORTED_AT));
+    let times = items.iter().filter_map(|item| annotation(item, EXPORTED_AT));
     assert_eq!(Vec::from_iter(times), ["earlier", "1970-01-01T00:00:00.000Z"]);
 }
 

@@ -41,7 +41,7 @@ impl RestoreCluster {
         let export = ExportFile::new(&items)?;
         let cluster = name(&export.cluster);
         ensure!(
-            requested_name.is_none_or(|it| it == cluster),
+            requested_name.is_none_or(|requested| requested == cluster),
             "{file_name} restores KafkaCluster {cluster}; leave out --kafka, or pass another export"
         );
 
@@ -51,7 +51,7 @@ impl RestoreCluster {
         write(kubectl, &plan.steps, "--dry-run=server")
             .context("Kubernetes rejects the restore, and nothing was changed")?;
 
-        plan.warnings.iter().for_each(|it| eprintln!("WARN {it}"));
+        plan.warnings.iter().for_each(|warning| eprintln!("WARN {warning}"));
         write(kubectl, &plan.steps, "--dry-run=none")
             .context("the restore is incomplete; fix the cause, and run the same command again")?;
         print_next_steps(kubectl, cluster, plan.steps.len());
@@ -85,7 +85,7 @@ fn read_namespace(kubectl: &Kubectl, export: &ExportFile) -> anyhow::Result<Vec<
     present.extend(kubectl.list::<Value>(&["kafkaclusters.ottla.dev,persistentvolumeclaims"])?);
 
     // Users add the ConfigMaps that their pods need.
-    for map in export.resources.iter().filter(|it| kind(it) == CONFIG_MAP) {
+    for map in export.resources.iter().filter(|resource| kind(resource) == CONFIG_MAP) {
         present.extend(kubectl.get(&format!("configmap/{}", name(map)))?);
     }
     Ok(present)
@@ -100,7 +100,7 @@ fn write(kubectl: &Kubectl, steps: &[RestoreStep], dry_run: &str) -> anyhow::Res
                 .run_with_input(&["create", "--filename=-", "--output=name", dry_run], &list)
                 .map_err(without_repeated_lines)?;
         } else {
-            items.chunks(CONCURRENT_PATCHES).try_for_each(|it| patch_all(kubectl, it, dry_run))?;
+            items.chunks(CONCURRENT_PATCHES).try_for_each(|chunk| patch_all(kubectl, chunk, dry_run))?;
         }
     }
     Ok(())
@@ -110,14 +110,15 @@ fn write(kubectl: &Kubectl, steps: &[RestoreStep], dry_run: &str) -> anyhow::Res
 fn without_repeated_lines(error: anyhow::Error) -> anyhow::Error {
     let message = format!("{error:#}");
     let mut seen = BTreeSet::new();
-    let lines = Vec::from_iter(message.lines().filter(|it| seen.insert(*it)));
+    let lines = Vec::from_iter(message.lines().filter(|line| seen.insert(*line)));
     anyhow!(lines.join("\n"))
 }
 
 fn patch_all(kubectl: &Kubectl, objects: &[&Value], dry_run: &str) -> anyhow::Result<()> {
     std::thread::scope(|scope| {
-        let calls = Vec::from_iter(objects.iter().map(|it| scope.spawn(move || patch(kubectl, it, dry_run))));
-        calls.into_iter().try_for_each(|it| it.join().unwrap_or_else(|panic| resume_unwind(panic)))
+        let calls =
+            Vec::from_iter(objects.iter().map(|object| scope.spawn(move || patch(kubectl, object, dry_run))));
+        calls.into_iter().try_for_each(|call| call.join().unwrap_or_else(|panic| resume_unwind(panic)))
     })
 }
 
@@ -154,7 +155,7 @@ fn print_next_steps(kubectl: &Kubectl, cluster: &str, writes: usize) {
         eprintln!("Wrote {writes} objects. The operator now restores {CLUSTER} {cluster}.");
     }
 
-    let options: String = kubectl.options().map(|it| it + " ").collect();
+    let options: String = kubectl.options().map(|option| option + " ").collect();
     eprintln!(
         "To wait for it, run:\n  \
          kubectl {options}wait kafkaclusters.ottla.dev/{cluster} --for=condition=Restored --timeout=30m\n\

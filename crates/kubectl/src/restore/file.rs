@@ -55,8 +55,9 @@ impl ExportFile {
         check_names(items).map_err(RestoreError::InvalidFile)?;
         let cluster = only_cluster(items).map_err(RestoreError::InvalidFile)?;
 
-        let others = items.iter().filter(|it| kind(it) != CLUSTER).map(portable);
-        let (mut secrets, resources): (Vec<Value>, Vec<Value>) = others.partition(|it| kind(it) == SECRET);
+        let others = items.iter().filter(|item| kind(item) != CLUSTER).map(portable);
+        let (mut secrets, resources): (Vec<Value>, Vec<Value>) =
+            others.partition(|item| kind(item) == SECRET);
         secrets.iter_mut().try_for_each(normalize_data).map_err(RestoreError::InvalidFile)?;
 
         Ok(Self { cluster: portable(cluster), secrets, resources })
@@ -81,7 +82,7 @@ fn check_names(items: &[Value]) -> Result<(), String> {
 }
 
 fn only_cluster(items: &[Value]) -> Result<&Value, String> {
-    let clusters: Vec<&Value> = items.iter().filter(|it| kind(it) == CLUSTER).collect();
+    let clusters: Vec<&Value> = items.iter().filter(|item| kind(item) == CLUSTER).collect();
     let problem = match clusters[..] {
         [only] if has(only, "/spec/restore/store") => return Ok(only),
         [only] => format!("{} has no spec.restore.store, so it would start empty", title(only)),
@@ -101,8 +102,8 @@ fn normalize_data(secret: &mut Value) -> Result<(), String> {
     }
 
     for (key, value) in secret.get_mut("data").and_then(Value::as_object_mut).into_iter().flatten() {
-        let unwrapped = value.as_str().map(|it| it.split_whitespace().collect::<String>());
-        let Some(encoded) = unwrapped.filter(|it| STANDARD.decode(it).is_ok()) else {
+        let unwrapped = value.as_str().map(|text| text.split_whitespace().collect::<String>());
+        let Some(encoded) = unwrapped.filter(|text| STANDARD.decode(text).is_ok()) else {
             return Err(format!("{title}: data.{key} is not base64. {DECRYPT}"));
         };
         *value = Value::String(encoded);

@@ -93,9 +93,9 @@ impl<'a> PresentObjects<'a> {
     }
 
     fn has_pvcs(&self, cluster: &str) -> bool {
-        self.0
-            .values()
-            .any(|it| kind(it) == "PersistentVolumeClaim" && label(it, names::CLUSTER) == Some(cluster))
+        self.0.values().any(|object| {
+            kind(object) == "PersistentVolumeClaim" && label(object, names::CLUSTER) == Some(cluster)
+        })
     }
 }
 
@@ -130,7 +130,7 @@ pub fn plan(
     let mut file = prepare(items, options)?;
     let contested = rivals::unmark_contested(&mut file.resources, present);
 
-    let present = PresentObjects(present.iter().map(|it| (title(it), it)).collect());
+    let present = PresentObjects(present.iter().map(|object| (title(object), object)).collect());
     let secrets = SecretComparison::new(&file, &present);
     let state = target_state(&file.cluster, &present);
 
@@ -146,16 +146,23 @@ pub fn plan(
     };
     if state == TargetState::Restoring {
         // It may have been deleted on purpose since.
-        let missing = file.resources.iter().filter(|it| present.like(it).is_none());
-        plan.warnings.extend(missing.map(|it| format!("{} does not exist, and is not created", title(it))));
+        let missing = file.resources.iter().filter(|resource| present.like(resource).is_none());
+        plan.warnings.extend(
+            missing.map(|resource| format!("{} does not exist, and is not created", title(resource))),
+        );
         return Ok(plan);
     }
 
-    let (cas, others): (Vec<&Value>, Vec<&Value>) = file.secrets.iter().partition(|it| secrets.is_ca(it));
-    let restored_passwords: BTreeSet<&str> =
-        others.iter().copied().filter(|it| secrets.writes_password(it, options.secrets)).map(name).collect();
+    let (cas, others): (Vec<&Value>, Vec<&Value>) =
+        file.secrets.iter().partition(|secret| secrets.is_ca(secret));
+    let restored_passwords: BTreeSet<&str> = others
+        .iter()
+        .copied()
+        .filter(|secret| secrets.writes_password(secret, options.secrets))
+        .map(name)
+        .collect();
     let (existing, missing): (Vec<&Value>, Vec<&Value>) =
-        file.resources.iter().partition(|it| present.like(it).is_some());
+        file.resources.iter().partition(|resource| present.like(resource).is_some());
 
     // Users are marked before their Secrets change. A second run could not tell that they have.
     for resource in existing {
@@ -174,7 +181,7 @@ pub fn plan(
     plan.steps.extend(missing.into_iter().cloned().map(RestoreStep::Create));
 
     // A cluster that already waits for its CAs starts as soon as it has them.
-    let cas = Vec::from_iter(cas.into_iter().map(|it| secrets.restore(it, options.secrets, &mut plan)));
+    let cas = Vec::from_iter(cas.into_iter().map(|ca| secrets.restore(ca, options.secrets, &mut plan)));
     let mut cluster = file.cluster.clone();
     annotate(&mut cluster, RESTORE_CAS, &ca_fingerprints(&plan.cluster, &cas));
     restore_resource(&cluster, &present, &restored_passwords, &mut plan);
@@ -215,7 +222,7 @@ fn target_state(cluster: &Value, present: &PresentObjects<'_>) -> TargetState {
     };
 
     let fields = ["/spec/restore/store", "/spec/restore/clusterId", "/spec/restore/time"];
-    if fields.iter().any(|it| text(existing, it) != text(cluster, it)) {
+    if fields.iter().any(|field| text(existing, field) != text(cluster, field)) {
         TargetState::Occupied
     } else if has_pvcs || has(existing, "/status/appliedBackup") {
         TargetState::Restoring
@@ -232,7 +239,7 @@ fn obstacles(
     policy: SecretPolicy,
 ) -> Vec<String> {
     let secrets = SecretComparison::new(file, present);
-    let conflicts = Vec::from_iter(file.secrets.iter().filter_map(|it| secrets.conflict(it)));
+    let conflicts = Vec::from_iter(file.secrets.iter().filter_map(|secret| secrets.conflict(secret)));
     let needs_other_secrets = !conflicts.is_empty() && policy != SecretPolicy::Keep;
 
     let mut obstacles = Vec::new();
@@ -248,7 +255,9 @@ fn obstacles(
     }
 
     let objects = file.secrets.iter().chain(&file.resources).chain([&file.cluster]);
-    if let Some(object) = objects.filter_map(|it| present.like(it)).find(|it| is_terminating(it)) {
+    if let Some(object) =
+        objects.filter_map(|object| present.like(object)).find(|object| is_terminating(object))
+    {
         obstacles.push(format!("{} is being deleted. Wait until it is gone", title(object)));
     }
 
@@ -276,7 +285,7 @@ fn describe_conflicts(mut lines: Vec<String>) -> Vec<String> {
 fn missing_cas(file: &ExportFile) -> Vec<String> {
     ca_secrets(name(&file.cluster))
         .into_iter()
-        .filter(|ca| file.secrets.iter().all(|it| name(it) != ca.as_str()))
+        .filter(|ca| file.secrets.iter().all(|secret| name(secret) != ca.as_str()))
         .map(|ca| format!("the export lacks Secret {ca}, so clients may need new certificates"))
         .collect()
 }
@@ -315,7 +324,8 @@ fn restore_resource(
 
     // Unmarked, the user would set the exported password even if the backup has a newer one.
     let gets_password = kind(exported) == USER && restored_passwords.contains(name(exported));
-    let earliest = [existing, exported].into_iter().filter_map(|it| annotation(it, EXPORTED_AT)).min();
+    let earliest =
+        [existing, exported].into_iter().filter_map(|object| annotation(object, EXPORTED_AT)).min();
     if gets_password && let Some(time) = earliest {
         annotate(&mut wanted, EXPORTED_AT, time);
     }

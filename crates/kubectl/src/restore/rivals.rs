@@ -17,12 +17,12 @@ const CLAIM_FIELDS: [(&str, &str); 3] =
 /// Removes the owner annotation from the `exported` resources that have such a rival, and returns warnings.
 pub(super) fn unmark_contested(exported: &mut [Value], present: &[Value]) -> Vec<String> {
     let exported_titles: BTreeSet<_> = exported.iter().map(title).collect();
-    let others = present.iter().filter(|it| !exported_titles.contains(&title(it)));
-    let rivals: BTreeMap<_, _> = others.filter_map(|it| Some((claim(it)?, it))).collect();
+    let others = present.iter().filter(|object| !exported_titles.contains(&title(object)));
+    let rivals: BTreeMap<_, _> = others.filter_map(|object| Some((claim(object)?, object))).collect();
 
     let mut warnings = Vec::new();
     for resource in exported {
-        let Some(rival) = claim(resource).and_then(|it| rivals.get(&it)) else { continue };
+        let Some(rival) = claim(resource).and_then(|claimed| rivals.get(&claimed)) else { continue };
         remove(resource, "/metadata/annotations", OWNER);
         warnings.push(format!(
             "the exported {} and the existing {} claim the same name in Kafka. Delete the outdated one",
@@ -41,9 +41,9 @@ pub(super) fn have_same_claim(left: &Value, right: &Value) -> bool {
 
 /// The kind, the cluster, and the name in Kafka.
 fn claim(resource: &Value) -> Option<[String; 3]> {
-    let (_, field) = CLAIM_FIELDS.into_iter().find(|(it, _)| *it == kind(resource))?;
+    let (_, field) = CLAIM_FIELDS.into_iter().find(|(field_kind, _)| *field_kind == kind(resource))?;
 
-    let claimed = Some(text(resource, field)).filter(|it| !it.is_empty()).unwrap_or(name(resource));
+    let claimed = Some(text(resource, field)).filter(|value| !value.is_empty()).unwrap_or(name(resource));
     Some([kind(resource), text(resource, "/spec/cluster"), claimed].map(str::to_owned))
 }
 
@@ -57,7 +57,7 @@ mod tests {
     fn a_claim_depends_on_the_cluster_and_the_name_in_kafka() {
         for (kind, name_field) in [(TOPIC, "topicName"), (TENANT, "prefix"), (USER, "userName")] {
             for (field, is_same) in [(name_field, false), ("cluster", false), ("other", true)] {
-                let [left, right] = ["a", "b"].map(|it| json!({"kind": kind, "spec": {field: it}}));
+                let [left, right] = ["a", "b"].map(|value| json!({"kind": kind, "spec": {field: value}}));
 
                 assert_eq!(have_same_claim(&left, &right), is_same, "{kind} {field}");
                 assert_eq!(claim(&left) == claim(&right), is_same, "{kind} {field}");

@@ -26,14 +26,15 @@ pub(super) struct SecretComparison<'a> {
 impl<'a> SecretComparison<'a> {
     pub(super) fn new(file: &'a ExportFile, present: &'a PresentObjects<'a>) -> Self {
         let clients_ca = names::clients_authority_secret(name(&file.cluster));
-        let exported = file.secrets.iter().find(|it| name(it) == clients_ca);
-        let has_same_clients_ca = exported
-            .is_some_and(|exported| present.like(exported).is_some_and(|it| continues_ca(it, exported)));
+        let exported = file.secrets.iter().find(|secret| name(secret) == clients_ca);
+        let has_same_clients_ca = exported.is_some_and(|exported| {
+            present.like(exported).is_some_and(|existing| continues_ca(existing, exported))
+        });
         Self { cluster: &file.cluster, present, has_same_clients_ca }
     }
 
     pub(super) fn is_ca(&self, secret: &Value) -> bool {
-        ca_secrets(name(self.cluster)).iter().any(|it| it == name(secret))
+        ca_secrets(name(self.cluster)).iter().any(|ca| ca == name(secret))
     }
 
     /// Describes the difference that would lock out the clients of the exported cluster.
@@ -43,7 +44,7 @@ impl<'a> SecretComparison<'a> {
 
         let what = if self.is_ca(exported) {
             (!continues_ca(present, exported)).then_some("CA")
-        } else if PROVIDED_CAS.iter().any(|it| text(self.cluster, it) == name(exported)) {
+        } else if PROVIDED_CAS.iter().any(|pointer| text(self.cluster, pointer) == name(exported)) {
             (differs(names::CERTIFICATE_FILE) || differs(names::AUTHORITIES_FILE)).then_some("CA")
         } else if !is_generated(name(self.cluster), exported) {
             None
@@ -89,7 +90,8 @@ impl<'a> SecretComparison<'a> {
 
     /// The copy has no owner and none of the cluster's labels, so nothing uses or deletes it.
     fn save_copy(&self, secret: &Value, plan: &mut RestorePlan) {
-        let version = ["/metadata/uid", "/metadata/resourceVersion"].map(|it| text(secret, it)).join(" ");
+        let version =
+            ["/metadata/uid", "/metadata/resourceVersion"].map(|pointer| text(secret, pointer)).join(" ");
         let stem = format!("{:.230}", name(secret));
         let copy_name =
             format!("{}.replaced-{:.8}", stem.trim_end_matches(['.', '-']), fingerprint(version.as_bytes()));
@@ -109,7 +111,7 @@ impl<'a> SecretComparison<'a> {
 
 fn continues_ca(present: &Value, exported: &Value) -> bool {
     let lineage: String = CA_LINEAGE_KEYS.into_iter().filter_map(|key| secret_text(present, key)).collect();
-    signing_ca(exported).is_some_and(|ca| certificate_bodies(&lineage).any(|it| it == ca))
+    signing_ca(exported).is_some_and(|ca| certificate_bodies(&lineage).any(|body| body == ca))
 }
 
 fn overwrite(secret: &mut Value, exported: &Value) {
@@ -124,7 +126,8 @@ fn overwrite(secret: &mut Value, exported: &Value) {
 
 /// A certificate that either version of the clients CA has revoked stays revoked.
 fn add_revocations(secret: &mut Value, other: &Value) {
-    let read = |it: &Value| RevocationList::parse(&secret_text(it, REVOCATION_FILE).unwrap_or_default()).0;
+    let read =
+        |secret: &Value| RevocationList::parse(&secret_text(secret, REVOCATION_FILE).unwrap_or_default()).0;
     let before = read(secret);
 
     let mut merged = before.clone();

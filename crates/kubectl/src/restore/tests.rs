@@ -46,13 +46,13 @@ fn pvc() -> Value {
 }
 
 fn planned(items: &[Value], present: &[Value], secrets: SecretPolicy) -> Result<RestorePlan, String> {
-    plan(items, present, &RestoreOptions { secrets, time: None }).map_err(|it| it.to_string())
+    plan(items, present, &RestoreOptions { secrets, time: None }).map_err(|error| error.to_string())
 }
 
 fn after(steps: &[RestoreStep], mut present: Vec<Value>) -> Vec<Value> {
     for step in steps {
         let (RestoreStep::Create(object) | RestoreStep::Replace(object)) = step;
-        match (step, present.iter().position(|it| title(it) == title(object))) {
+        match (step, present.iter().position(|existing| title(existing) == title(object))) {
             (RestoreStep::Create(_), None) => present.push(object.clone()),
             (RestoreStep::Replace(_), Some(index)) => present[index] = object.clone(),
             _ => panic!("the API server would reject {step:?}"),
@@ -66,7 +66,7 @@ fn restored(items: &[Value], present: Vec<Value>, policy: SecretPolicy) -> Vec<V
 }
 
 fn find<'a>(objects: &'a [Value], prefix: &str) -> &'a Value {
-    objects.iter().find(|it| name(it).starts_with(prefix)).unwrap()
+    objects.iter().find(|object| name(object).starts_with(prefix)).unwrap()
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn no_flag_restores_over_another_cluster_or_its_pvcs() {
 #[test]
 fn a_later_run_brings_back_no_user_and_replaces_no_secret() {
     let mut objects = restored(&export(), Vec::new(), Refuse);
-    objects.retain(|it| kind(it) != USER && name(it) != CA);
+    objects.retain(|object| kind(object) != USER && name(object) != CA);
     objects.push(pvc());
     assert!(planned(&export(), &objects, Replace).unwrap().steps.is_empty());
 
@@ -196,7 +196,7 @@ fn an_export_does_not_take_a_name_back_from_a_renamed_resource() {
             let spec = json!({"cluster": cluster, field: "pay"});
             let present = vec![json!({"kind": kind, "metadata": {"name": "renamed"}, "spec": spec})];
             let plan = planned(&items, &present, Refuse).unwrap();
-            assert_eq!(plan.warnings.iter().any(|it| it.contains("renamed")), owner.is_none());
+            assert_eq!(plan.warnings.iter().any(|warning| warning.contains("renamed")), owner.is_none());
 
             // A second run finds both resources.
             let objects = restored(&items, after(&plan.steps, present), Refuse);
@@ -261,14 +261,14 @@ fn saved(items: &[Value]) -> String {
 }
 
 fn steps_of(bytes: Vec<u8>) -> Result<Vec<RestoreStep>, String> {
-    let items = file::decode("export", bytes).map_err(|it| it.to_string())?;
-    planned(&items, &[], Refuse).map(|it| it.steps)
+    let items = file::decode("export", bytes).map_err(|error| error.to_string())?;
+    planned(&items, &[], Refuse).map(|plan| plan.steps)
 }
 
 #[test]
 fn files_as_people_save_them_give_the_same_restore() {
     let windows = format!("\u{feff}{}", saved(&export()).replace('\n', "\r\n"));
-    let documents = Vec::from_iter(export().iter().map(|it| serde_yaml::to_string(it).unwrap()));
+    let documents = Vec::from_iter(export().iter().map(|object| serde_yaml::to_string(object).unwrap()));
     let mut edited = export();
     edited[3]["data"]["password"] = json!("b2\nxk\n");
     edited[4]["data"] = Value::Null;
@@ -308,7 +308,7 @@ fn other_files_are_refused_with_the_cause() {
 
 #[test]
 fn a_stream_of_json_objects_is_read_unless_one_is_cut_off() {
-    let pretty = Vec::from_iter(export().iter().map(|it| format!("{it:#}"))).join("\n");
+    let pretty = Vec::from_iter(export().iter().map(|object| format!("{object:#}"))).join("\n");
     let compact = Vec::from_iter(export().iter().map(Value::to_string)).join("\r\n");
 
     for stream in [pretty, format!("\u{feff}{compact}")] {

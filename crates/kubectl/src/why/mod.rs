@@ -60,7 +60,7 @@ fn report(
     mut found: Vec<Finding>,
 ) -> Vec<String> {
     let (causes, others): (Vec<_>, Vec<_>) =
-        warnings(cluster, members).into_iter().partition(|it| it.starts_with(STARTED_EMPTY));
+        warnings(cluster, members).into_iter().partition(|warning| warning.starts_with(STARTED_EMPTY));
 
     let mut lines = Vec::from_iter(causes.iter().map(|warning| format!("Warning: {warning}")));
     if found.is_empty() && causes.is_empty() {
@@ -95,13 +95,13 @@ pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &ClusterMembe
 /// Facts that need attention, although every resource may match its spec.
 pub fn warnings(cluster: &Cluster, members: &ClusterMembers) -> Vec<String> {
     let mut warnings = cluster.status.warnings.clone();
-    if let Some(restore) = cluster.status.restore.as_ref().filter(|it| !it.revoked.is_empty()) {
+    if let Some(restore) = cluster.status.restore.as_ref().filter(|restore| !restore.revoked.is_empty()) {
         warnings
             .push(format!("status.restore.revoked: the restore brought back {}", abridged(&restore.revoked)));
     }
 
     for tenant in &members.tenants {
-        if let Some(status) = tenant.status.as_ref().filter(|it| !it.unmanaged_users.is_empty()) {
+        if let Some(status) = tenant.status.as_ref().filter(|status| !status.unmanaged_users.is_empty()) {
             warnings.push(format!(
                 "KafkaTenant {}: status.unmanagedUsers lists users that have access but no KafkaUser: {}",
                 tenant.metadata.name.as_deref().unwrap_or_default(),
@@ -131,7 +131,7 @@ pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
         .status
         .conditions
         .iter()
-        .filter(|it| conditions::is_abnormal(it) && it.reason != "RolloutHeld")
+        .filter(|condition| conditions::is_abnormal(condition) && condition.reason != "RolloutHeld")
     {
         for (reason, message) in conditions::problems(condition) {
             let finding = of_problem(cluster, reason, message);
@@ -142,15 +142,18 @@ pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
     }
 
     if let Some(cause) = of_failed_restore(cluster, &found) {
-        found.retain(|it| it.reason != cause.reason);
+        found.retain(|finding| finding.reason != cause.reason);
         // `NotSeen` stays first, because the spec may be corrected already.
         found.insert(usize::from(!cluster.is_observed()), cause);
     }
 
     found.extend(of_plan(cluster));
     found.extend(of_nodes(cluster, &found));
-    let closing = cluster.status.security.as_ref().map(|it| it.waiting.join("; ")).unwrap_or_default();
-    found.extend((!closing.is_empty()).then(|| Finding::new(CLUSTER, "Closing", &closing, None)));
+    let security_blockers =
+        cluster.status.security.as_ref().map(|security| security.waiting.join("; ")).unwrap_or_default();
+    found.extend(
+        (!security_blockers.is_empty()).then(|| Finding::new(CLUSTER, "Closing", &security_blockers, None)),
+    );
     found.extend(of_members(cluster, waiting));
     found
 }
@@ -159,7 +162,7 @@ fn of_problem(cluster: &Cluster, reason: &str, message: &str) -> Finding {
     let pod = cluster.status.nodes.iter().map(|node| node.pod()).find(|pod| message.contains(pod));
     let pods = pod.unwrap_or_else(|| cluster.selector());
 
-    let next_step = Reason::find(CLUSTER, reason).and_then(|it| it.next_step);
+    let next_step = Reason::find(CLUSTER, reason).and_then(|known| known.next_step);
     let command = next_step.map(|step| match step {
         NextStep::DescribePod => format!("describe pod {pods}"),
         NextStep::ReadLogs => format!("logs --tail=50 {pods}"),
@@ -176,7 +179,7 @@ fn of_problem(cluster: &Cluster, reason: &str, message: &str) -> Finding {
 /// Extracts a restore failure. It only appears at the end of the message of a resulting problem, such as
 /// `QuorumLost` or `PodFailing`.
 fn of_failed_restore(cluster: &Cluster, found: &[Finding]) -> Option<Finding> {
-    let (_, rest) = found.iter().find_map(|it| it.message.rsplit_once(RESTORE_FAILURE))?;
+    let (_, rest) = found.iter().find_map(|finding| finding.message.rsplit_once(RESTORE_FAILURE))?;
     let cause = rest.lines().next()?;
 
     Some(Finding {
@@ -203,17 +206,19 @@ fn of_plan(cluster: &Cluster) -> Option<Finding> {
 }
 
 /// Nodes with a pending action outside the rollout plan, such as a drain, unless it is already `reported`.
-fn of_nodes(cluster: &Cluster, said: &[Finding]) -> Vec<Finding> {
-    let is_planned = |id| cluster.status.plan.iter().flat_map(|it| &it.nodes).any(|it| it.node == id);
+fn of_nodes(cluster: &Cluster, reported: &[Finding]) -> Vec<Finding> {
+    let is_planned =
+        |id| cluster.status.plan.iter().flat_map(|plan| &plan.nodes).any(|planned| planned.node == id);
     let nodes = cluster.status.nodes.iter().filter(|node| !is_planned(node.id));
-    let waits = nodes.filter_map(|node| Some(format!("node {} {}", node.id, node.pending.as_ref()?)));
-    let news = waits.filter(|wait| said.iter().all(|it| !it.message.contains(wait)));
-    news.map(|wait| Finding::new(CLUSTER, "NodeWaits", &wait, None)).collect()
+    let messages = nodes.filter_map(|node| Some(format!("node {} {}", node.id, node.pending.as_ref()?)));
+    let unreported = messages.filter(|text| reported.iter().all(|finding| !finding.message.contains(text)));
+    unreported.map(|text| Finding::new(CLUSTER, "NodeWaits", &text, None)).collect()
 }
 
 /// The backup alone cannot restore the CAs and the Secrets. An export requires at least one restore point.
 fn of_export(cluster: &Cluster) -> Option<Finding> {
-    let reason = cluster.status.backup.as_ref().filter(|it| it.newest_point.is_some())?.secrets.as_str();
+    let reason =
+        cluster.status.backup.as_ref().filter(|backup| backup.newest_point.is_some())?.secrets.as_str();
     let message = match reason {
         "NotExported" => "the Secrets and resources that a restore needs have not been exported",
         "ExportOutdated" => "Secrets or resources that a restore needs have changed since the last export",
@@ -226,26 +231,28 @@ fn of_export(cluster: &Cluster) -> Option<Finding> {
 
 /// Groups resources with the same kind, reason and message into one finding.
 fn of_members(cluster: &Cluster, members: &[Member]) -> Vec<Finding> {
-    let mut alike = std::collections::BTreeMap::<_, Vec<&Metadata>>::new();
+    let mut groups = std::collections::BTreeMap::<_, Vec<&Metadata>>::new();
     for Member { kind, metadata, conditions, .. } in members {
         let ready = conditions::of(ConditionType::Ready, conditions);
-        let (reason, message) =
-            ready.map_or(("NotSeen", "not reconciled by the operator yet"), |it| (&it.reason, &it.message));
-        alike.entry((kind.as_str(), reason, message)).or_default().push(metadata);
+        let (reason, message) = ready
+            .map_or(("NotSeen", "not reconciled by the operator yet"), |condition| {
+                (&condition.reason, &condition.message)
+            });
+        groups.entry((kind.as_str(), reason, message)).or_default().push(metadata);
     }
 
-    let qualified = |it: &&Metadata| match it.namespace == cluster.metadata.namespace {
-        true => it.name.clone(),
-        false => format!("{}/{}", it.namespace, it.name),
+    let qualified = |member: &&Metadata| match member.namespace == cluster.metadata.namespace {
+        true => member.name.clone(),
+        false => format!("{}/{}", member.namespace, member.name),
     };
     let finding = |((kind, reason, message), group): ((&str, &str, &str), Vec<&Metadata>)| {
         let names = abridged(&Vec::from_iter(group.iter().map(qualified)));
         let command =
-            group.first().map(|it| format!("describe {}.ottla.dev/{}", kind.to_lowercase(), it.name));
-        let namespace = group.first().map(|it| it.namespace.clone());
+            group.first().map(|member| format!("describe {}.ottla.dev/{}", kind.to_lowercase(), member.name));
+        let namespace = group.first().map(|member| member.namespace.clone());
         Finding { namespace, ..Finding::new(kind, reason, &format!("{kind} {names}: {message}"), command) }
     };
-    alike.into_iter().map(finding).collect()
+    groups.into_iter().map(finding).collect()
 }
 
 fn abridged(names: &[String]) -> String {

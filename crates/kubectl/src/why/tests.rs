@@ -23,14 +23,14 @@ fn found(status: &Value) -> Vec<Finding> {
 }
 
 #[test]
-fn a_cause_is_told_once_with_its_pod_and_its_remedy() {
+fn reports_a_problem_once_with_its_pod_and_advice() {
     let conditions = [("Ready", "False"), ("Degraded", "True")]
         .map(|(type_, status)| condition(type_, status, "PodUnschedulable", "pod demo-a-11-0: full"));
     let nodes = [node(1, None), node(11, None)];
 
     let [finding] = &found(&json!({"observedGeneration": 2, "conditions": conditions, "nodes": nodes}))[..]
     else {
-        panic!("not one finding");
+        panic!("expected exactly one finding");
     };
 
     assert_eq!(finding.command.as_deref(), Some("describe pod demo-a-11-0"));
@@ -38,7 +38,7 @@ fn a_cause_is_told_once_with_its_pod_and_its_remedy() {
 }
 
 #[test]
-fn a_cluster_as_asked_for_has_no_finding_and_an_unseen_one_has() {
+fn healthy_cluster_has_findings_only_if_its_generation_is_unobserved() {
     let conditions =
         [("Ready", "True"), ("Degraded", "False"), ("StoreReachable", "True"), ("StoreFenced", "False")]
             .map(|(type_, status)| condition(type_, status, "AsExpected", ""));
@@ -48,7 +48,7 @@ fn a_cluster_as_asked_for_has_no_finding_and_an_unseen_one_has() {
 }
 
 #[test]
-fn consent_is_proposed_only_where_it_helps() {
+fn suggests_approval_only_if_it_unblocks_the_rollout() {
     let command = |paused: bool, node: Option<i32>| {
         let status = json!({"plan": {"id": "a", "nodes": []}, "rollout": {"state": "Held", "node": node}});
         of_plan(&cluster(&json!({"rollout": {"paused": paused}}), &status)).unwrap().command
@@ -60,7 +60,7 @@ fn consent_is_proposed_only_where_it_helps() {
 }
 
 #[test]
-fn a_node_that_waits_is_named_unless_a_condition_or_the_plan_has_it() {
+fn reports_a_pending_node_unless_a_condition_or_the_plan_covers_it() {
     let nodes = [0, 1, 2].map(|id| node(id, Some("waits")));
     let conditions = [condition("Progressing", "True", "A", "node 0 waits")];
     let plan = json!({"id": "a", "nodes": [{"node": 1, "changes": []}]});
@@ -74,7 +74,7 @@ fn a_node_that_waits_is_named_unless_a_condition_or_the_plan_has_it() {
 }
 
 #[test]
-fn topics_that_wait_for_the_same_are_one_finding() {
+fn groups_topics_with_the_same_problem_into_one_finding() {
     let topic = |number| {
         let ready = condition("Ready", "False", "ClusterNotReady", "it starts");
         json!({"kind": "KafkaTopic", "metadata": {"name": format!("t{number}")}, "status": {"conditions": [ready]}})
@@ -82,12 +82,12 @@ fn topics_that_wait_for_the_same_are_one_finding() {
     let topics: Vec<Member> = serde_json::from_value((0..7).map(topic).collect()).unwrap();
     let demo = cluster(&json!({}), &json!({}));
 
-    let said = Vec::from_iter(of_members(&demo, &topics).iter().map(Finding::headline));
-    assert_eq!(said, ["ClusterNotReady: KafkaTopic t0, t1, t2, t3, t4 and 2 more: it starts"]);
+    let headlines = Vec::from_iter(of_members(&demo, &topics).iter().map(Finding::headline));
+    assert_eq!(headlines, ["ClusterNotReady: KafkaTopic t0, t1, t2, t3, t4 and 2 more: it starts"]);
 }
 
 #[test]
-fn advice_is_that_for_the_kind() {
+fn advice_depends_on_the_resource_kind() {
     let rest =
         "or designate the owner. See Resolve a conflict (docs/operations/topics.md#resolve-a-conflict).";
     for kind in ["KafkaUser", "KafkaTopic"] {
@@ -102,7 +102,7 @@ fn advice_is_that_for_the_kind() {
 }
 
 #[test]
-fn an_outage_behind_another_reason_is_a_finding_of_its_own() {
+fn reports_a_secondary_reason_as_a_separate_finding() {
     let conditions = [
         condition("Ready", "False", "PodFailing", "it exits"),
         condition("Degraded", "True", "PodFailing", "it exits; also PartitionsOffline: orders-0"),
@@ -150,7 +150,7 @@ fn warnings_cover_tiering_restored_access_and_unmanaged_users() {
     let tenant = crate::cluster::read_tenant(&json!({"status": {"unmanagedUsers": ["shop.old"]}})).unwrap();
 
     let all = warnings(&demo, &ClusterMembers { tenants: vec![tenant], ..ClusterMembers::default() });
-    let last_words = Vec::from_iter(all.iter().filter_map(|it| it.rsplit(' ').next()));
+    let last_words = Vec::from_iter(all.iter().filter_map(|warning| warning.rsplit(' ').next()));
     assert_eq!(last_words, ["full", "ada", "shop.old"]);
 }
 
@@ -163,14 +163,17 @@ fn a_wrong_restore_time_comes_before_its_consequences() {
     ];
     let all = found(&json!({"observedGeneration": 2, "conditions": conditions}));
 
-    assert_eq!(Vec::from_iter(all.iter().map(|it| it.reason.as_str())), ["RestorePending", "QuorumLost"]);
+    assert_eq!(
+        Vec::from_iter(all.iter().map(|finding| finding.reason.as_str())),
+        ["RestorePending", "QuorumLost"]
+    );
     assert_eq!(all[0].message, cause);
     assert_eq!(all[0].command.as_deref(), Some("edit kafkaclusters.ottla.dev/demo"));
     assert_eq!(found(&json!({"observedGeneration": 1, "conditions": conditions}))[0].reason, "NotSeen");
 }
 
 #[test]
-fn an_empty_start_comes_first_and_other_warnings_last() {
+fn started_empty_warning_comes_first_and_other_warnings_last() {
     let demo = cluster(&json!({}), &json!({"warnings": ["other", STARTED_EMPTY]}));
     let lines = |found| report(&Kubectl::default(), &demo, &ClusterMembers::default(), found);
     let first = format!("Warning: {STARTED_EMPTY}");

@@ -41,8 +41,8 @@ pub(super) fn client(
     let credentials = match &azure.credentials {
         AzureCredentials::Key(secret) => from_secret(KEY, secret, parse_key)?,
         AzureCredentials::Sas(secret) => from_secret(SAS, secret, parse_sas)?,
-        AzureCredentials::Identity(it) => match it.azure(process_environment) {
-            Err(error) if it.is_injected() => missing(&error),
+        AzureCredentials::Identity(workload) => match workload.azure(process_environment) {
+            Err(error) if workload.is_injected() => missing(&error),
             settings => identity(builder.clone(), settings?, &http)?,
         },
     };
@@ -57,7 +57,7 @@ impl BlobDeleter {
     pub(super) async fn delete(&self, path: &Path) -> Result<(), StoreError> {
         let url = format!("{}/{}", self.container_url, percent_encode(path.as_ref()));
         let request = hyper::Request::delete(url).header(CONTENT_LENGTH, 0).body(HttpRequestBody::empty());
-        let mut request = request.map_err(|it| classify::transport(&it))?;
+        let mut request = request.map_err(|error| classify::transport(&error))?;
         let credential = self.credentials.get_credential().await.map_err(classify::library)?;
         AzureAuthorizer::new(&credential, &self.account)
             .try_authorize(&mut request)

@@ -191,7 +191,7 @@ impl Bucket {
         key::check_prefix(directory)?;
 
         // Some servers reject a start key outside the prefix.
-        let offset = after.filter(|it| it.starts_with(directory)).map(str::to_owned);
+        let offset = after.filter(|key| key.starts_with(directory)).map(str::to_owned);
         let options = PaginatedListOptions {
             offset,
             max_keys: self.keys_per_request,
@@ -208,7 +208,7 @@ impl Bucket {
         mut options: PaginatedListOptions,
         mut page: PageBuilder<'_>,
     ) -> Result<ObjectPage, StoreError> {
-        let prefix = Some(directory).filter(|it| !it.is_empty());
+        let prefix = Some(directory).filter(|path| !path.is_empty());
         let mut is_sorted = true;
         loop {
             let list = || self.clients.plain.list_paginated(prefix, options.clone());
@@ -238,6 +238,6 @@ impl Bucket {
 
 fn metadata(object: &ObjectMeta) -> ObjectMetadata {
     // The library reports a missing time as 1970.
-    let modified_ms = Some(object.last_modified.timestamp_millis()).filter(|it| *it > 0);
+    let modified_ms = Some(object.last_modified.timestamp_millis()).filter(|millis| *millis > 0);
     ObjectMetadata { size: object.size, modified_ms }
 }

@@ -15,7 +15,7 @@ pub(super) fn response(
     body: &str,
     secrets: &SentSecrets,
 ) -> StoreError {
-    let header = |name| headers.get(name).and_then(|it| it.to_str().ok());
+    let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let code = header("x-ms-error-code")
         .or_else(|| between(body, "<Code>", "</Code>"))
         .or_else(|| between(body, "\"error_description\":\"", ":"))
@@ -26,7 +26,8 @@ pub(super) fn response(
     message.extend(server_message(body, secrets).map(|text| format!(": \"{text}\"")));
     if matches!(status.as_u16(), 301 | 307 | 400) {
         let region = header("x-amz-bucket-region").or_else(|| between(body, "<Region>", "</Region>"));
-        message.extend(region.and_then(identifier).map(|it| format!(", and the bucket's region is {it}")));
+        message
+            .extend(region.and_then(identifier).map(|name| format!(", and the bucket's region is {name}")));
     }
 
     failure(kind(status, code.unwrap_or_default()), message)
@@ -45,11 +46,11 @@ pub(super) fn transport(error: &(dyn Error + 'static)) -> StoreError {
 
 /// Recovers the error of the connector or the credentials from the library's wrappers.
 pub(super) fn library(error: object_store::Error) -> StoreError {
-    if let Some(cause) = causes(&error).find_map(|it| it.downcast_ref::<StoreError>()) {
+    if let Some(cause) = causes(&error).find_map(|cause| cause.downcast_ref::<StoreError>()) {
         return cause.clone();
     }
     // S3 can report an error in the body of a successful response.
-    if let Some(body) = causes(&error).find_map(|it| it.downcast_ref::<RetryError>()?.body()) {
+    if let Some(body) = causes(&error).find_map(|cause| cause.downcast_ref::<RetryError>()?.body()) {
         return response(StatusCode::OK, &HeaderMap::new(), body, &SentSecrets::default());
     }
     // The error for one key of a bulk delete has a private type, so its code is only available as text.
@@ -81,6 +82,5 @@ fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn
 }
 
 fn identifier(text: &str) -> Option<&str> {
-    (text.len() <= 64 && text.chars().all(|it| it.is_ascii_alphanumeric() || ".-".contains(it)))
-        .then_some(text)
+    (text.len() <= 64 && text.chars().all(|c| c.is_ascii_alphanumeric() || ".-".contains(c))).then_some(text)
 }

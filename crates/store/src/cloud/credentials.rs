@@ -76,7 +76,9 @@ pub(super) async fn read(secret: &Secret) -> Result<String, StoreError> {
     blocking(move || match read_text(&path) {
         Ok(text) if text.is_empty() => Err(denied(format!("{} is empty", path.display()))),
         // The value may be the secret itself, in the wrong property.
-        Err(error) if !path.parent().is_some_and(|it| it.parent().is_some() && it.is_dir()) => {
+        Err(error)
+            if !path.parent().is_some_and(|directory| directory.parent().is_some() && directory.is_dir()) =>
+        {
             Err(denied(format!("cannot read a credentials file: {error}; check the paths in the properties")))
         }
         outcome => outcome.map_err(|error| denied(format!("{}: {error}", path.display()))),

@@ -99,7 +99,7 @@ impl TokenServer {
         }
 
         let request = hyper::Request::get(&self.url).header("Metadata-Flavor", "Google");
-        let request = request.body(HttpRequestBody::empty()).map_err(|it| classify::transport(&it))?;
+        let request = request.body(HttpRequestBody::empty()).map_err(|error| classify::transport(&error))?;
         let body = self.http.send(request).await?.into_body().bytes().await.unwrap_or_default();
 
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -115,5 +115,5 @@ impl TokenServer {
 
 fn access_token(json: &Value) -> Result<Option<String>, StoreError> {
     let token = json.get("access_token").and_then(Value::as_str);
-    token.map(|it| single_line("access token", it.to_owned())).transpose()
+    token.map(|token| single_line("access token", token.to_owned())).transpose()
 }

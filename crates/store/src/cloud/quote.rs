@@ -29,7 +29,7 @@ impl SentSecrets {
             uri.query().unwrap_or_default().split('&').filter_map(|pair| {
                 pair.strip_prefix("sig=").or_else(|| pair.strip_prefix("WebIdentityToken="))
             });
-        Self(in_headers.chain(in_query).filter(|it| !it.is_empty()).map(str::to_owned).collect())
+        Self(in_headers.chain(in_query).filter(|secret| !secret.is_empty()).map(str::to_owned).collect())
     }
 
     /// A credential can come back in another encoding, so this also hides whatever looks like one.
@@ -47,7 +47,7 @@ pub(super) fn server_message(body: &str, secrets: &SentSecrets) -> Option<String
     let line = message.trim().lines().next()?.split(" Trace ID:").next()?;
 
     let words: Vec<_> = line.split_whitespace().map(|word| secrets.hide(word)).collect();
-    Some(words.join(" ").chars().filter(|it| !it.is_control()).take(MAX_CHARACTERS).collect())
+    Some(words.join(" ").chars().filter(|c| !c.is_control()).take(MAX_CHARACTERS).collect())
 }
 
 pub(super) fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {

@@ -96,7 +96,8 @@ impl RequestQueue {
     ) -> Result<T, StoreError> {
         // The library panics on some malformed responses, such as a bulk delete result for an unknown key.
         let request = AssertUnwindSafe(request).catch_unwind();
-        let request = request.map(|it| it.unwrap_or_else(|_| Err(unavailable("the response is malformed"))));
+        let request =
+            request.map(|result| result.unwrap_or_else(|_| Err(unavailable("the response is malformed"))));
 
         stalled.restart();
         unless_stalled(self.timeouts.attempt, || stalled.elapsed(), request).await

@@ -104,13 +104,13 @@ fn property(text: &str, key: &str) -> Option<String> {
         '\\' => characters.next(),
         other => Some(other),
     });
-    Some(unescaped.collect::<String>()).filter(|it| !it.is_empty())
+    Some(unescaped.collect::<String>()).filter(|text| !text.is_empty())
 }
 
 fn credential(id: String, secret: String, token: Option<String>) -> Result<Arc<AwsCredential>, StoreError> {
     Ok(Arc::new(AwsCredential {
         key_id: single_line("access key ID", id)?,
         secret_key: single_line("secret access key", secret)?,
-        token: token.map(|it| single_line("session token", it)).transpose()?,
+        token: token.map(|token| single_line("session token", token)).transpose()?,
     }))
 }

@@ -128,7 +128,7 @@ mod tests {
         let link = Arc::new(link_rate);
         let parts = (0..count)
             .map(|_| window.send(MAX_REQUEST_BYTES, Box::pin(within(TIMEOUTS.attempt, transmit(&link)))));
-        join_all(parts).await.iter().filter(|it| it.is_err()).count()
+        join_all(parts).await.iter().filter(|result| result.is_err()).count()
     }
 
     #[tokio::test(start_paused = true)]

@@ -25,7 +25,7 @@ pub(super) fn parse(properties: &mut Properties) -> Result<CloudConfig, StoreCon
 
     let no_server =
         || invalid(identity::ENDPOINT, "is required; on GKE it is http://metadata.google.internal");
-    let server = WorkloadIdentity::parse(properties)?.map(|it| it.endpoint.ok_or_else(no_server));
+    let server = WorkloadIdentity::parse(properties)?.map(|workload| workload.endpoint.ok_or_else(no_server));
     let sources = [
         properties.take(JSON).map(Secret::Inline).map(GcsCredentials::Json),
         properties.file(PATH).map(GcsCredentials::Json),

@@ -98,7 +98,7 @@ impl WorkloadIdentity {
     /// A private network often reaches only its own region's STS, while a backup's bucket is in another.
     fn pod_region(&self, environment: Environment) -> Option<String> {
         let region = self.is_injected().then_some("AWS_REGION").and_then(environment)?;
-        let is_label = !region.is_empty() && region.chars().all(|it| it.is_ascii_alphanumeric() || it == '-');
+        let is_label = !region.is_empty() && region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         is_label.then_some(region)
     }
 
@@ -112,7 +112,7 @@ impl WorkloadIdentity {
         match (value, &self.token_file) {
             (Some(value), _) => Ok(value.clone()),
             (None, Some(_)) => Err(invalid(key, format!("is required with {TOKEN_FILE}"))),
-            (None, None) => environment(variable).filter(|it| !it.is_empty()).ok_or_else(|| {
+            (None, None) => environment(variable).filter(|value| !value.is_empty()).ok_or_else(|| {
                 let fix = "enable workload identity for the pod and recreate it";
                 invalid(key, format!("and {variable} are both unset; {fix}"))
             }),
@@ -122,8 +122,8 @@ impl WorkloadIdentity {
 
 /// The service account's token must not cross a network in clear text.
 fn encrypted(endpoint: String) -> Result<String, StoreConfigError> {
-    let is_safe = |it: hyper::Uri| {
-        it.scheme_str() == Some("https") || matches!(it.host(), Some("127.0.0.1" | "[::1]" | "localhost"))
+    let is_safe = |uri: hyper::Uri| {
+        uri.scheme_str() == Some("https") || matches!(uri.host(), Some("127.0.0.1" | "[::1]" | "localhost"))
     };
     if endpoint.parse().is_ok_and(is_safe) {
         Ok(endpoint)

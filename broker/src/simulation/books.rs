@@ -1,9 +1,9 @@
-//! What was seen so far, and what must be true of whatever is seen next.
+//! Records the history of a run, and checks each new observation against the invariants.
 //!
-//! **When an acknowledgement still binds.** With page caches a record that was acknowledged must be there
-//! while one of the replicas that are in sync or eligible (ISR, ELR) has kept its unsynced writes and its
-//! disk since the acknowledgement, or since it joined; with durable acknowledgements while one of them has
-//! kept its disk. Once none has, nothing more is said of the partition's records.
+//! **When the durability guarantee applies.** Without fsync, an acknowledged record must survive as long as
+//! one replica in the ISR or ELR has lost neither its unsynced writes nor its disk since the acknowledgement,
+//! or since it joined. With durable acknowledgements, it must survive as long as one of them has kept its
+//! disk. Once no such replica is left, the partition is *exempt*: its records are no longer checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,17 +20,17 @@ use super::{Counters, Settings};
 use crate::partition::{Partition, TopicPartition};
 use crate::replication::answers::content;
 
-/// Why a run is wrong.
+/// The description of a violated invariant.
 pub(super) type Violation = String;
 
-/// An error unless it holds.
+/// Returns a violation unless `condition` is true.
 pub(super) fn ensure(holds: bool, otherwise: impl FnOnce() -> Violation) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(otherwise()) }
 }
 
 pub(super) type PartitionId = (Str, i32);
 
-/// A batch: the offset after it, the leader epoch, and what is in it.
+/// A batch's next offset, leader epoch and content digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Batch {
     next: i64,
@@ -38,66 +38,67 @@ struct Batch {
     content: u64,
 }
 
-/// One partition's records.
+/// The known history of one partition.
 #[derive(Default)]
 pub(super) struct Part {
-    /// What was below a high watermark, by base offset.
+    /// The batches that were seen below a high watermark, by base offset.
     committed: BTreeMap<i64, Batch>,
     end: i64,
-    /// What was acknowledged to clients: offset after the batch, content.
+    /// The batches acknowledged to clients, by base offset: next offset and content digest.
     acked: BTreeMap<i64, (i64, u64)>,
-    /// ISR and ELR, as committed; who led last where both are empty.
+    /// The committed ISR and ELR, or the last known leader if both are empty.
     keep: BTreeSet<i32>,
-    /// Those of them that have kept what they had.
+    /// The electable replicas that have not lost data.
     intact: BTreeSet<i32>,
     pub(super) is_void: bool,
-    /// Who led last, while nobody is in sync.
+    /// The last known leader, while the ISR is empty.
     led_last: BTreeSet<i32>,
-    /// Up to where a leader has deleted records. Below nothing is promised: replicas whose log start is not
-    /// on disk have them again after a crash, or what they had there under an epoch that the leader cannot
-    /// tell of any more.
+    /// The offset up to which a leader has deleted records. Records below it are not checked. A replica that
+    /// has not persisted its log start offset exposes them again after a crash, and they may belong to an
+    /// epoch that the leader no longer knows.
     deleted: i64,
-    /// Up to where each node's log was compared.
+    /// The offset up to which each node's log has been compared.
     compared: BTreeMap<i32, i64>,
-    /// The last epoch whose leader was looked at.
+    /// The latest leader epoch whose leader was checked.
     led: i32,
-    /// The last stable offset that was last seen, by the leader's epoch.
+    /// The most recently seen last stable offset, by leader epoch.
     stable: BTreeMap<i32, Offset>,
 }
 
-/// A node that was permitted to stop.
+/// A shutdown that the controller has permitted.
 pub(super) struct Plan {
     pub(super) node: i32,
-    /// Nothing unplanned happens.
+    /// No fault overlaps with the shutdown.
     pub(super) calm: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Books {
     pub(super) durable: bool,
-    /// Old records are deleted.
+    /// Whether retention deletes old records.
     retains: bool,
-    /// Replicas of `atomic` differ in their batches. The ledger compares what they show.
+    /// Whether compaction makes the replicas of `atomic` differ in their batches. The ledger compares their
+    /// visible records instead.
     cleans_markers: bool,
     pub(super) counters: Counters,
     quorum_leaders: BTreeMap<i32, i32>,
     votes: BTreeMap<(ReplicaKey, i32), ReplicaKey>,
     images: BTreeMap<i64, MetadataImage>,
-    /// The newest committed metadata that anybody has.
+    /// The newest committed metadata on any node.
     pub(super) truth: MetadataImage,
     leaders: BTreeMap<(Str, i32, i32), i32>,
     pub(super) parts: BTreeMap<PartitionId, Part>,
-    /// What each group has committed for partition 0 of `t`, as it was told.
+    /// Each group's highest acknowledged offset commit for partition 0 of `t`.
     pub(super) groups: BTreeMap<Str, i64>,
     pub(super) generations: Generations,
     pub(super) plan: Option<Plan>,
-    /// Who lost what it had, and under which broker epoch it was registered then. Until it registers again,
-    /// whoever takes it in has not heard of that.
+    /// The brokers that lost data, each with its broker epoch at the time. Until such a broker registers
+    /// again, a leader that adds it to the ISR does not know about the loss.
     lost: BTreeMap<i32, i64>,
 }
 
 fn digest(batch: &[u8]) -> u64 {
-    // Base offset, length and leader epoch are the log's, not the record's.
+    // Skip the base offset, length and leader epoch, which belong to the log rather than the records.
     let mut digest = 0xcbf2_9ce4_8422_2325_u64;
     for chunk in batch.get(16..).unwrap_or_default().chunks(8) {
         let mut word = [0; 8];
@@ -113,7 +114,7 @@ impl Books {
         Self { durable, retains, cleans_markers, ..Self::default() }
     }
 
-    /// A replica grants a vote.
+    /// Checks that a voter grants at most one vote per epoch.
     pub(super) fn voted(
         &mut self,
         voter: ReplicaKey,
@@ -126,7 +127,7 @@ impl Books {
         })
     }
 
-    /// A node's part in the quorum; returns its committed offset.
+    /// Checks a node's quorum state. Returns its committed offset.
     pub(super) fn check_quorum(&mut self, id: i32, quorum: &Quorum, before: i64) -> Result<i64, Violation> {
         if quorum.is_leader() {
             let epoch = quorum.epoch();
@@ -137,6 +138,7 @@ impl Books {
             });
             ensure(known == id, || format!("epoch {epoch} of the quorum is led by {known} and {id}"))?;
         }
+
         let image = quorum.committed_image();
         let offset = image.offset();
         ensure(offset >= before, || format!("node {id} went back from metadata {before} to {offset}"))?;
@@ -150,7 +152,7 @@ impl Books {
         Ok(offset)
     }
 
-    /// Newer metadata is committed.
+    /// Checks and records newly committed metadata.
     fn learn(&mut self, image: MetadataImage) -> Result<(), Violation> {
         for topic in image.topics.iter() {
             for (index, state) in &topic.partitions {
@@ -159,6 +161,7 @@ impl Books {
                 let led = state.leader < 0
                     || image.cluster.brokers.get(&state.leader).is_some_and(|broker| !broker.fenced);
                 ensure(led, || format!("{}-{index} is led by {}, who is fenced", topic.name, state.leader))?;
+
                 if let Some(before) = before {
                     self.counters.shrinks += u64::from(state.isr.len() < before.isr.len());
                     self.counters.growths += u64::from(state.isr.len() > before.isr.len());
@@ -169,6 +172,7 @@ impl Books {
                     let grows = before.replicas.len() == 1 && state.replicas.len() > 1;
                     self.counters.grown_from_one += u64::from(grows);
                 }
+
                 if state.leader >= 0 {
                     let key = (topic.name.clone(), *index, state.leader_epoch);
                     let known = *self.leaders.entry(key).or_insert(state.leader);
@@ -176,12 +180,14 @@ impl Books {
                         format!("{id:?}: epoch {} is of {known} and {}", state.leader_epoch, state.leader)
                     })?;
                 }
+
                 let min = state.replicas.len().min(2);
                 if let Some(plan) = self.plan.as_ref().filter(|plan| plan.calm) {
                     ensure(state.isr.len() >= min, || {
                         format!("{id:?} is under its minimum while only {} is away", plan.node)
                     })?;
                 }
+
                 let has_lost = |node: i32| {
                     let registered = image.cluster.brokers.get(&node).map(|broker| broker.epoch);
                     registered.is_some() && registered == self.lost.get(&node).copied()
@@ -190,6 +196,7 @@ impl Books {
                 self.parts.entry(id).or_insert_with(new).keep(state, has_lost);
             }
         }
+
         self.truth = image;
         self.count_voids();
         Ok(())
@@ -207,59 +214,60 @@ impl Books {
         }
     }
 
-    /// Whether some acknowledgement would bind no more if the node lost what it has.
+    /// Whether a partition would become exempt if the node lost its data.
     pub(super) fn would_void(&self, node: i32, affected: impl Fn(&PartitionId) -> bool) -> bool {
         let would = |part: &Part| !part.is_void && part.intact.iter().all(|id| *id == node);
         self.parts.iter().any(|(id, part)| affected(id) && would(part))
     }
 
-    /// The node has lost what was not synced.
+    /// Records that the node has lost its unsynced writes.
     pub(super) fn lost_power(&mut self, node: i32) {
         if !self.durable {
             self.lost(node, |_| true);
         }
     }
 
-    /// The node has lost what it had of some partitions.
+    /// Records that the node has lost data of the `affected` partitions.
     pub(super) fn lost(&mut self, node: i32, affected: impl Fn(&PartitionId) -> bool) {
         if let Some(broker) = self.truth.cluster.brokers.get(&node) {
             self.lost.insert(node, broker.epoch);
         }
+
         for (_, part) in self.parts.iter_mut().filter(|(id, _)| affected(id)) {
             part.intact.remove(&node);
         }
         self.count_voids();
     }
 
-    /// What a node has of a partition lies elsewhere now.
+    /// Records that a replica has moved to another directory, so that its log is compared again.
     pub(super) fn looks_anew(&mut self, node: i32, name: &TopicPartition) {
         if let Some(part) = self.parts.get_mut(&(name.topic.clone(), name.partition)) {
             part.compared.remove(&node);
         }
     }
 
-    /// The node starts anew: all that it has is looked at again.
+    /// Records that the node has restarted, so that all of its logs are compared again.
     pub(super) fn started(&mut self, node: i32) {
         for part in self.parts.values_mut() {
             part.compared.remove(&node);
         }
     }
 
-    /// A client was told that its batch is safe.
+    /// Records that a batch was acknowledged to a client.
     pub(super) fn acked(&mut self, id: &PartitionId, base: i64, next: i64, batch: &[u8]) {
         let Some(part) = self.parts.get_mut(id) else { return };
         self.counters.acked += 1;
         part.acked.insert(base, (next, digest(batch)));
     }
 
-    /// Whoever leads has deleted the records before an offset.
+    /// Records that a leader has deleted the records before an offset.
     pub(super) fn deleted(&mut self, id: &PartitionId, before: i64) {
         let Some(part) = self.parts.get_mut(id) else { return };
         self.counters.deletions += 1;
         part.deleted = part.deleted.max(before);
     }
 
-    /// A group was told that its commit is safe.
+    /// Records that an offset commit was acknowledged.
     pub(super) fn committed(&mut self, group: Str, offset: i64) {
         self.counters.commits += 1;
         if !self.is_void(OFFSETS_TOPIC) {
@@ -268,8 +276,8 @@ impl Books {
         }
     }
 
-    /// Whether newer metadata than this image has no other leader of the groups, of which something is
-    /// promised.
+    /// Whether `image` has the current leader and leader epoch of the offsets partition, and that partition
+    /// is not exempt.
     pub(super) fn leads_offsets(&self, image: &MetadataImage) -> bool {
         let leads = |image: &MetadataImage| {
             image.partition(OFFSETS_TOPIC, 0).map(|state| (state.leader, state.leader_epoch))
@@ -277,12 +285,12 @@ impl Books {
         leads(image) == leads(&self.truth) && !self.is_void(OFFSETS_TOPIC)
     }
 
-    /// Whether nothing is said any more of partition 0 of the topic.
+    /// Whether partition 0 of the topic is exempt from the durability checks.
     pub(super) fn is_void(&self, topic: &str) -> bool {
         self.is_part_void(topic, 0)
     }
 
-    /// The same of any partition.
+    /// Whether the partition is exempt from the durability checks.
     pub(super) fn is_part_void(&self, topic: &str, index: i32) -> bool {
         self.parts.get(&(Str::from(topic), index)).is_some_and(|part| part.is_void)
     }
@@ -292,7 +300,8 @@ impl Books {
         self.parts.iter().map(|(id, part)| (id.clone(), part.end)).collect()
     }
 
-    /// A restored log has exactly the committed batches of its offsets, and lacks only deleted ones before.
+    /// Checks that a restored log has exactly the committed batches in `offsets`, and that only deleted
+    /// batches are missing before them.
     pub(super) fn check_restored(
         &self,
         id: &PartitionId,
@@ -302,9 +311,11 @@ impl Books {
         if (self.cleans_markers && &*id.0 == ATOMIC) || offsets.is_empty() {
             return Ok(());
         }
+
         let part = &self.parts[id];
         let mut next = offsets.start;
         ensure(next <= part.deleted, || format!("{id:?} is restored only from {next} on"))?;
+
         for batch in found {
             let base = batch.header.base_offset;
             let epoch = batch.header.partition_leader_epoch;
@@ -315,10 +326,11 @@ impl Books {
             })?;
             next = own.next;
         }
+
         ensure(next == offsets.end, || format!("{id:?} is restored up to {next} of {offsets:?}"))
     }
 
-    /// A node's replica of a partition.
+    /// Checks a node's replica of a partition.
     pub(super) fn check_partition(&mut self, node: i32, partition: &Partition) -> Result<(), Violation> {
         let id = (partition.name().topic.clone(), partition.name().partition);
         let leadership = partition.leadership();
@@ -328,27 +340,31 @@ impl Books {
             let epoch = leadership.epoch;
             ensure(known == node, || format!("{id:?}: epoch {epoch} is led by {known} and {node}"))?;
         }
+
         let newest = self.truth.partition(&id.0, id.1).map(|state| (state.leader, state.leader_epoch));
         let Some(part) = self.parts.get_mut(&id).filter(|part| !part.is_void) else { return Ok(()) };
         if partition.directory().is_offline() {
             return Ok(());
         }
+
         if leadership.here {
             part.check_stable(partition).map_err(|why| format!("{id:?}: leader {node} {why}"))?;
         }
         if self.cleans_markers && &*id.0 == ATOMIC {
             return Ok(());
         }
+
         let start = partition.log_start_offset().0;
         let high_watermark = partition.high_watermark().0;
         let may_start = if self.retains && &*id.0 != OFFSETS_TOPIC { part.end } else { part.deleted };
-        // The share coordinator prunes its own log, and its group judges what is left.
+        // The share coordinator prunes its own log. The share group's checks cover the remaining records.
         ensure(start <= may_start || &*id.0 == SHARE_STATE_TOPIC, || {
             format!("{id:?} on {node} begins at {start}, it may up to {may_start}")
         })?;
         if leadership.here {
             part.deleted = part.deleted.max(start);
         }
+
         let from = part.compared.get(&node).copied().unwrap_or(0).min(high_watermark);
         let from = from.max(start).max(part.deleted);
         let mut to = from;
@@ -357,6 +373,7 @@ impl Books {
             to = part.compare(from, &found, true).map_err(|why| format!("{id:?} on {node}: {why}"))?;
         }
         part.compared.insert(node, to);
+
         let leads = leadership.here && newest == Some((node, leadership.epoch));
         if leads && part.led < leadership.epoch {
             part.led = leadership.epoch;
@@ -387,33 +404,36 @@ impl Part {
             self.led_last = state.last_known_elr.iter().copied().collect();
             return;
         }
+
         let is_new = self.keep.is_empty();
         if is_new || !self.intact.is_empty() {
-            // Who only led last has not caught up with anybody: it leads again because all others that were
-            // eligible came back without having been stopped (KIP-966).
+            // The last known leader has not caught up with any replica. It is elected again only because all
+            // eligible replicas came back from an unclean shutdown (KIP-966).
             let caught_up =
                 |id: &i32| !self.keep.contains(id) && !self.led_last.contains(id) && !has_lost(*id);
             let joined: Vec<i32> = state.isr.iter().chain(&state.elr).copied().filter(caught_up).collect();
             self.intact.extend(joined);
         }
+
         self.intact.retain(|id| keep.contains(id));
         self.keep = keep;
         self.led_last = state.last_known_elr.iter().copied().collect();
     }
 
-    /// Compares a stretch of a log with what is known; returns where it ends. With `committed`, what is
-    /// beyond is known from now on.
+    /// Compares a range of a log with the history, and returns its end offset. If `committed`, batches beyond
+    /// the history are added to it.
     fn compare(&mut self, from: i64, found: &[(i64, Batch)], committed: bool) -> Result<i64, Violation> {
         let mut at = from;
         for (base, batch) in found {
             if *base < self.deleted {
-                // Deleted, or in part: nothing is promised of it, and what comes next begins where it ends.
+                // A fully or partly deleted batch is not checked. The next batch starts at its end.
                 if committed {
                     self.end = self.end.max(batch.next);
                 }
                 at = batch.next;
                 continue;
             }
+
             match self.committed.get(base) {
                 Some(known) => {
                     ensure(known == batch, || format!("has {batch:?} at {base}, elsewhere it is {known:?}"))?;
@@ -440,7 +460,8 @@ impl Part {
         ensure(same, || format!("has {batch:?} at {base}, something else was acknowledged there"))
     }
 
-    /// What is stable is committed, and stays stable under one leader.
+    /// Checks that the last stable offset never exceeds the high watermark, or decreases within a leader
+    /// epoch.
     fn check_stable(&mut self, partition: &Partition) -> Result<(), Violation> {
         let stable = partition.last_stable_offset();
         let committed = partition.high_watermark();
@@ -450,12 +471,14 @@ impl Part {
         })
     }
 
-    /// A new leader has all that was committed, and all that was acknowledged.
+    /// Checks that a new leader has every committed and every acknowledged batch.
     fn check_leader(&mut self, partition: &Partition) -> Result<(), Violation> {
         let end = partition.log_end_offset().0;
         ensure(end >= self.end, || format!("ends at {end}, {} was committed", self.end))?;
+
         let found = batches(partition, partition.log_start_offset().0.max(self.deleted), end);
         self.compare(0, &found, false)?;
+
         let last = self.acked.last_key_value().map_or(0, |(_, (next, _))| *next);
         ensure(end >= last, || format!("ends at {end}, {last} was acknowledged"))
     }

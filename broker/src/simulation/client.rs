@@ -1,5 +1,5 @@
-//! Clients: they make topics, produce, commit offsets, make replaced disks voters again, and stop nodes that
-//! are permitted to stop.
+//! Simulated clients and administrators. They create topics, produce, commit offsets, add nodes with replaced
+//! disks back to the voter set, and stop nodes when the controller permits it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -30,7 +30,6 @@ use super::{Broken, Further};
 use crate::partition::{ProduceError, RequiredAcks};
 
 const GROUPS: usize = 3;
-/// How long a producer waits, in ms.
 const PRODUCE_TIMEOUT_MS: i64 = 6_000;
 
 #[derive(Default)]
@@ -41,12 +40,12 @@ pub(super) struct Client {
     admin: Vec<Admin>,
     values: u64,
     roll: Roll,
-    /// Partitions that took a record after the faults.
+    /// The partitions that have acknowledged a write since the faults ended.
     pub(super) written: BTreeSet<i32>,
     pub(super) offsets: BTreeMap<Str, i64>,
     pub(super) members: Members,
     pub(super) actors: Actors,
-    /// When the transaction coordinator gets its partition back, and its broker.
+    /// When to move the transaction state partition back, and to which broker.
     pub(super) hand_back: Option<(i64, i32)>,
     pub(super) unfenced: BTreeSet<i32>,
 }
@@ -83,7 +82,7 @@ pub(super) enum Outcome {
     Permit(i32, Option<Box<(Verdict, MetadataImage)>>),
 }
 
-/// Stops of one node after the other.
+/// The state of a rolling restart.
 #[derive(Default, Clone, Copy, PartialEq, Eq)]
 enum Roll {
     #[default]
@@ -94,7 +93,7 @@ enum Roll {
 }
 
 impl World {
-    /// A client does something.
+    /// Performs one random client action.
     pub(super) fn client(&mut self) -> Result<(), Violation> {
         self.client.next_at = self.now + 10 + below(&mut self.rng, 150);
         if self.faulty {
@@ -105,10 +104,12 @@ impl World {
         if self.settings.broken == Broken::NothingWhileQuorumStalls {
             self.check_not_fenced()?;
         }
+
         let is_missing = |topic: &Wanted| self.books.truth.topics.by_name(topic.name).is_none();
         if let Some(missing) = wanted(&self.settings).into_iter().find(is_missing) {
             return self.create(missing);
         }
+
         self.members_act()?;
         if self.settings.further == Further::Transactions {
             self.let_actors_go_on()?;
@@ -119,13 +120,15 @@ impl World {
         if self.settings.further == Further::Growing && self.faulty && self.rng.one_in(4) {
             self.grow()?;
         }
+
         if !self.faulty {
             return if self.rng.one_in(4) { self.administer() } else { self.produce() };
         }
-        // Seldom enough is one on its way when another coordinator takes over.
+        // Commit more often, because a commit is rarely in flight when the coordinator changes.
         if self.settings.broken == Broken::ForgetEpoch && self.rng.one_in(2) {
             return self.commit();
         }
+
         match self.rng.below(68) {
             0..=38 => self.produce(),
             39..=50 => self.commit(),
@@ -146,6 +149,7 @@ impl World {
         let serving = self.books.truth.cluster.brokers.values().filter(|broker| broker.is_active()).count();
         let Some(at) = self.active().filter(|_| serving >= 3) else { return Ok(()) };
         let Some(up) = &self.nodes[at].up else { return Ok(()) };
+
         let size = (topic.partitions, topic.replicas);
         let handle = up.controller.handle().clone();
         let created = create_topic(handle, topic.name, size, topic.configs, Uuid::from_bytes(topic.id));
@@ -164,11 +168,13 @@ impl World {
         let node = self.nodes[at].id;
         let life = self.nodes[at].life;
         self.nodes[at].set_clock(self.now);
+
         let mut admin = Admin { node, life, future };
-        // Sent before the node is looked at.
+        // The first poll sends the request, which must happen before the node runs.
         if let Poll::Ready(outcome) = admin.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             return self.outcome(outcome);
         }
+
         self.client.admin.push(admin);
         self.touch(at)
     }
@@ -192,6 +198,7 @@ impl World {
             }
             _ => {}
         }
+
         let index = i32::try_from(self.rng.below(usize::try_from(PARTITIONS).unwrap())).unwrap();
         if !self.faulty && self.client.written.contains(&index) {
             return Ok(());
@@ -200,7 +207,7 @@ impl World {
     }
 
     fn produce_to(&mut self, topic: &str, index: i32) -> Result<(), Violation> {
-        // Mostly whoever leads, now and then whoever believes that it does.
+        // Usually pick the leader, and sometimes a random broker, which may be a stale leader.
         let leader = self.books.truth.partition(topic, index).map_or(-1, |state| state.leader);
         let any = self.up_and_running();
         let chosen = self.nodes.iter().position(|node| node.id == leader).filter(|_| !self.rng.one_in(4));
@@ -209,6 +216,7 @@ impl World {
         if node.paused_until > self.now {
             return Ok(());
         }
+
         node.set_clock(self.now);
         let id = node.id;
         let life = node.life;
@@ -216,6 +224,7 @@ impl World {
         let Some(partition) = broker.and_then(|broker| broker.partitions.find(topic, index)) else {
             return Ok(());
         };
+
         self.client.values += 1;
         let value = format!("{}-{}", self.client.values, "x".repeat(self.rng.below(120)));
         let mut batch = BatchBuilder::new(0);
@@ -224,12 +233,14 @@ impl World {
             batch.push(Record { timestamp: clock::now().0, value, ..Record::default() });
         }
         let batch = batch.build();
+
         let appended = partition.append(batch.clone(), Origin::Client, RequiredAcks::All, clock::now());
         self.trace.note(self.now, &[6, id.into(), index.into()], || {
             format!("produce to {topic}-{index} on {id}: {appended:?}")
         });
         let Ok(appended) = appended else { return Ok(()) };
         broker.map_or(Ok(()), |it| it.engine.disks.check_append(&partition, &appended))?;
+
         let base = appended.base_offset.0;
         let next = appended.last_offset.0 + 1;
         let name = (Str::from(topic), index);
@@ -251,19 +262,22 @@ impl World {
                 future: Box::pin(future),
             });
         }
+
         self.touch(at)
     }
 
-    /// Deletes some of the oldest records; the leader answers when its new log start is on disk.
+    /// Deletes some of the oldest records. The leader responds once its new log start offset is on disk.
     fn delete_records(&mut self) -> Result<(), Violation> {
         let index = i32::try_from(self.rng.below(usize::try_from(PARTITIONS).unwrap())).unwrap();
         let leader = self.books.truth.partition(TOPIC, index).map_or(-1, |state| state.leader);
         let is_there = |node: &Node| node.id == leader && node.paused_until <= self.now;
         let Some(at) = self.nodes.iter().position(is_there) else { return Ok(()) };
+
         let node = &self.nodes[at];
         node.set_clock(self.now);
         let Some(broker) = node.up.as_ref().and_then(|up| up.broker.as_ref()) else { return Ok(()) };
         let Some(partition) = broker.partitions.find(TOPIC, index) else { return Ok(()) };
+
         let start = partition.log_start_offset().0;
         let some = usize::try_from(partition.high_watermark().0 - start).unwrap_or(0);
         let before = start + below(&mut self.rng, some + 1);
@@ -271,6 +285,7 @@ impl World {
         self.trace.note(self.now, &[13, leader.into(), before], || {
             format!("{TOPIC}-{index} is deleted up to {before} on {leader}: {deleted:?}")
         });
+
         if deleted.is_ok() {
             drop(broker.partitions.checkpoint_all());
             self.books.deleted(&(Str::from(TOPIC), index), before);
@@ -278,7 +293,7 @@ impl World {
         self.touch(at)
     }
 
-    /// Has a replica moved to some directory of its node, which may be where it is.
+    /// Moves a replica to a random directory of its node, which may be its current one.
     fn move_replica(&mut self) -> Result<(), Violation> {
         let Some(at) = self.up_and_running() else { return Ok(()) };
         let node = &mut self.nodes[at];
@@ -289,6 +304,7 @@ impl World {
         if all.is_empty() {
             return Ok(());
         }
+
         let name = all[self.rng.below(all.len())].name().clone();
         let moves = broker.move_to(&name, &path);
         self.trace.note(self.now, &[15, node.id.into()], || {
@@ -306,6 +322,7 @@ impl World {
         let id = node.id;
         let life = node.life;
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
+
         let next = self.client.offsets.entry(group.clone()).or_insert(0);
         *next += 1;
         let offset = *next;
@@ -326,6 +343,7 @@ impl World {
             knows_consumer_groups: true,
             partitions: vec![wanted],
         };
+
         let answer = broker.groups.ask(&group, |shard, turn, reply| {
             let fates = shard.commit(commit, turn);
             turn.answer(reply, fates);
@@ -335,12 +353,13 @@ impl World {
         self.touch(at)
     }
 
-    /// A commit was refused: the coordinator has nothing that its log has not.
+    /// Checks after a rejected commit that the coordinator's state matches its log.
     fn check_refused(&mut self, at: usize, group: &Str) -> Result<(), Violation> {
         let Some(broker) = self.nodes[at].up.as_ref().and_then(|up| up.broker.as_ref()) else {
             return Ok(());
         };
         let Some(replayed) = broker.groups.replayed(group, &TOPIC.into(), 0) else { return Ok(()) };
+
         self.books.counters.refused_commits += 1;
         let known = broker.groups.committed(group, &TOPIC.into(), 0).flatten();
         ensure(known == replayed, || {
@@ -348,12 +367,13 @@ impl World {
         })
     }
 
-    /// Looks what became of what was asked of a node.
+    /// Polls the pending client requests to a node, and handles the completed ones.
     pub(super) fn hear_back(&mut self, at: usize) -> Result<(), Violation> {
         let id = self.nodes[at].id;
         let life = self.nodes[at].life;
         let now = self.now;
         let is_up = self.nodes[at].up.is_some();
+
         let mut next = 0;
         while let Some(pending) = self.client.pending.get_mut(next) {
             let lost = pending.until < now || (pending.node == id && (pending.life != life || !is_up));
@@ -361,6 +381,7 @@ impl World {
                 next += 1;
                 continue;
             }
+
             let polled = match lost {
                 true => Poll::Ready(Err(ProduceError::NotLeader)),
                 false => pending.future.as_mut().poll(&mut Context::from_waker(Waker::noop())),
@@ -369,6 +390,7 @@ impl World {
                 next += 1;
                 continue;
             };
+
             let done = self.client.pending.swap_remove(next);
             if outcome.is_ok() {
                 self.trace
@@ -378,12 +400,14 @@ impl World {
                 self.client.written.extend(is_written.then_some(done.id.1));
             }
         }
+
         let mut next = 0;
         while let Some(commit) = self.client.commits.get_mut(next) {
             if commit.node != id {
                 next += 1;
                 continue;
             }
+
             let is_lost = commit.life != life || !is_up;
             let answer =
                 if is_lost { Some(Err(ErrorCode::NotCoordinator)) } else { heard(&mut commit.answer) };
@@ -391,6 +415,7 @@ impl World {
                 next += 1;
                 continue;
             };
+
             let done = self.client.commits.swap_remove(next);
             if only(answer).is_ok() {
                 self.check_commit(&done.group, done.offset)?;
@@ -399,6 +424,7 @@ impl World {
                 self.check_refused(at, &done.group)?;
             }
         }
+
         self.members_hear(at)?;
         self.hear_admin(at, is_up)
     }
@@ -419,6 +445,7 @@ impl World {
                 }
                 continue;
             }
+
             match admin.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Pending => next += 1,
                 Poll::Ready(outcome) => {
@@ -441,15 +468,17 @@ impl World {
         }
     }
 
-    /// Makes the replicas with a new disk voters again: the old one goes, the new one comes.
+    /// Makes a node with a new disk a voter again: removes its old replica key, then adds the new one.
     fn administer(&mut self) -> Result<(), Violation> {
         let Some(at) = self.active() else { return Ok(()) };
         let Some(up) = &self.nodes[at].up else { return Ok(()) };
+
         let voters = up.controller.quorum().status().voters;
         let count = self.settings.voters;
         let mut outside = self.nodes.iter().filter(|node| node.id <= count && node.up.is_some());
         let change = |node: &Node| next_change_of_voters(&voters, node.key(), endpoint(node.id));
         let Some(request) = outside.find_map(change) else { return Ok(()) };
+
         let handle = up.controller.handle().clone();
         let future = async move {
             Outcome::Voters(match handle.quorum_request(request).await {
@@ -465,10 +494,12 @@ impl World {
         if self.client.roll != Roll::Idle || self.settings.broken == Broken::NothingWhileQuorumStalls {
             return Ok(());
         }
+
         let Some(at) = self.active() else { return Ok(()) };
         let id = self.nodes[self.rng.below(self.nodes.len())].id;
         let Some(up) = &self.nodes[at].up else { return Ok(()) };
         let handle = up.controller.handle().clone();
+
         self.client.roll = Roll::Asking;
         let asked = ask_permit(handle, id);
         let future = async move { Outcome::Permit(id, asked.await.map(Box::new)) };
@@ -480,23 +511,26 @@ impl World {
         let verdict = answer.map(|(verdict, _)| verdict);
         self.trace.note(self.now, &[9, node.into()], || format!("may {node} stop: {verdict:?}"));
         let Some((Verdict::Granted { cost, .. }, decided)) = answer else { return Ok(()) };
+
         self.books.counters.permits += 1;
         if cost.partitions.is_empty() {
             may_stop(decided, node)?;
         }
+
         let fine = self.now - self.last_fault > 20_000 && !self.network.has_cuts() && self.is_calm;
         let all = self.nodes.iter().all(|node| node.up.as_ref().is_some_and(super::node::Up::serves));
         let calm = fine && all && cost.partitions.is_empty() && !cost.majority;
         let Some(at) = self.nodes.iter().position(|other| other.id == node && other.up.is_some()) else {
             return Ok(());
         };
+
         self.tell_to_stop(at);
         self.client.roll = Roll::Leaving(node);
         self.books.plan = Some(Plan { node, calm });
         Ok(())
     }
 
-    /// Follows a node that was permitted to stop.
+    /// Tracks a permitted restart until the node is back in all ISRs.
     fn roll(&mut self) {
         let by_id = |id: i32| self.nodes.iter().find(|node| node.id == id);
         match self.client.roll {
@@ -518,8 +552,7 @@ impl World {
         }
     }
 
-    /// A commit is confirmed: whoever coordinates the group by the newest metadata, and has loaded it, knows
-    /// of it.
+    /// Checks that the current coordinator, if it has loaded the group, knows an acknowledged commit.
     pub(super) fn check_commit(&self, group: &Str, offset: i64) -> Result<(), Violation> {
         let Some(state) = self.books.truth.partition(OFFSETS_TOPIC, 0) else { return Ok(()) };
         let newest = self.nodes.iter().find(|node| node.id == state.leader).and_then(|node| node.up.as_ref());
@@ -528,6 +561,7 @@ impl World {
         {
             return Ok(());
         }
+
         let known = broker.groups.committed(group, &TOPIC.into(), 0);
         ensure(known.is_none_or(|known| known.is_some_and(|known| known >= offset)), || {
             format!(
@@ -537,7 +571,7 @@ impl World {
         })
     }
 
-    /// A coordinator that begins to serve knows every commit that was acknowledged.
+    /// Checks that a newly loaded coordinator knows every acknowledged commit.
     pub(super) fn check_groups(&mut self, at: usize) -> Result<(), Violation> {
         let id = self.nodes[at].id;
         let Some(broker) = self.nodes[at].up.as_mut().and_then(|up| up.broker.as_mut()) else {
@@ -546,11 +580,13 @@ impl World {
         if broker.loaded.is_empty() {
             return Ok(());
         }
+
         broker.loaded.clear();
         self.books.counters.loads += 1;
         if !self.books.leads_offsets(&broker.image) {
             return Ok(());
         }
+
         for (group, offset) in &self.books.groups {
             let known = broker.groups.committed(group, &TOPIC.into(), 0);
             ensure(known.is_none_or(|known| known.is_some_and(|known| known >= *offset)), || {
@@ -567,11 +603,12 @@ impl World {
     }
 }
 
-/// Whether a permit for the node is right by what its controller knows.
+/// Checks that the node can stop safely according to the metadata on which the permit was based.
 fn may_stop(image: &MetadataImage, node: i32) -> Result<(), Violation> {
     if image.broker(node).is_none_or(|broker| broker.fenced) {
         return Ok(());
     }
+
     for topic in image.topics.iter() {
         let minimum =
             image.configs.topic(&topic.name).get("min.insync.replicas").map_or(2, |it| it.parse().unwrap());

@@ -1,4 +1,4 @@
-//! Drives the tasks of a coordinator, as tokio does on a node.
+//! Drives a coordinator's tasks in place of tokio.
 
 use std::sync::{Arc, mpsc};
 
@@ -14,13 +14,13 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::task::Task;
 use crate::partition::ReplicaManager;
 
-/// The machines whose partitions a simulated broker leads.
+/// The state machines of the coordinator partitions that a simulated broker leads.
 pub(super) struct SimulatedCoordinator<M: StateMachine> {
     pub(super) coordinator: Arc<Coordinator<M>>,
     config: (M::Config, Settings),
     spawned: mpsc::Receiver<(Task<M>, Start<M>)>,
     tasks: Vec<(Task<M>, Runtime<M>)>,
-    /// What is to be carried out, each until its token is cancelled: at the latest with its task.
+    /// Commands to execute. Each runs until its token is canceled, at the latest when its task stops.
     pub(super) commands: Vec<(CancellationToken, M::Command)>,
 }
 
@@ -39,7 +39,7 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
         self.tasks.extend(self.spawned.try_iter().filter_map(load));
     }
 
-    /// Lets every task go on as far as it can. Returns the partitions that have just begun to serve.
+    /// Runs every task until it is idle. Returns the partitions that have just become ready.
     pub(super) fn turn(&mut self) -> Vec<i32> {
         self.turn_where(|_| true)
     }
@@ -53,6 +53,7 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
                 task.stop.cancel();
                 return false;
             };
+
             self.commands.extend(commands.into_iter().map(|command| (task.stop.child_token(), command)));
             loaded.extend((!served && runtime.serves()).then_some(task.index));
             true
@@ -64,7 +65,7 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
         self.tasks.iter().map(|(_, runtime)| runtime.next_deadline()).min().unwrap_or(i64::MAX)
     }
 
-    /// Sends a request to the coordinator of a key, which decides it at once.
+    /// Sends a request to the coordinator of a key, which handles it immediately.
     pub(super) fn ask<T: Send + 'static>(
         &mut self,
         group: &str,
@@ -84,12 +85,12 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
         self.turn_where(Runtime::serves);
     }
 
-    /// The leader epoch under which this broker coordinates a group, if it does.
+    /// The leader epoch in which this broker coordinates the group, if it does.
     pub(super) fn leader_epoch(&self, group: &str) -> Option<i32> {
         self.serving(group).map(|(task, _)| task.log.since.0)
     }
 
-    /// The machine of a key, if this broker coordinates it.
+    /// The state machine for a key, if this broker coordinates it.
     pub(super) fn machine(&self, key: &str) -> Option<&M> {
         self.serving(key).map(|(_, runtime)| &runtime.machine)
     }
@@ -101,7 +102,7 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
 }
 
 impl<M: StateMachine> Drop for SimulatedCoordinator<M> {
-    /// A request in progress may still hold the coordinator.
+    /// A request in progress may still have a reference to the coordinator.
     fn drop(&mut self) {
         self.coordinator.stop();
     }
@@ -114,12 +115,12 @@ impl SimulatedCoordinator<Shard> {
         Some(runtime.machine.committed(group, topic, partition).map(|committed| committed.offset))
     }
 
-    /// What [`Self::committed`] would be after a replay of the coordinator's log.
+    /// The result of [`Self::committed`] after a replay of the coordinator's log.
     pub(super) fn replayed(&self, group: &Str, topic: &Str, partition: i32) -> Option<Option<i64>> {
         Some(self.replay(group)?.committed(group, topic, partition).map(|committed| committed.offset))
     }
 
-    /// What the log of a group's coordinator adds up to.
+    /// Rebuilds the state of a group's coordinator from its log.
     pub(super) fn replay(&self, group: &str) -> Option<Shard> {
         let (task, _) =
             self.serving(group).filter(|(task, _)| task.log.partition.leads_since(task.log.since.0))?;
@@ -135,7 +136,7 @@ pub(super) fn only(fates: Result<Vec<ErrorCode>, ErrorCode>) -> Result<(), Error
     fates?.into_iter().find(|fate| *fate != ErrorCode::None).map_or(Ok(()), Err)
 }
 
-/// The answer, if it is there.
+/// Polls a future once, and returns its output if it is ready.
 pub(super) fn heard<F: Future + Unpin>(answer: &mut F) -> Option<F::Output> {
     answer.now_or_never()
 }

@@ -1,4 +1,4 @@
-//! What goes wrong, and the end of it.
+//! Injects random faults, ends them, and checks that the cluster converges afterward.
 
 use std::collections::BTreeSet;
 
@@ -17,24 +17,28 @@ impl World {
         if self.settings.broken == Broken::NothingWhileQuorumStalls {
             return self.stall_quorum();
         }
+
         self.next_fault = self.now + 50 + below(&mut self.rng, 2_500);
         if self.settings.broken == Broken::NothingWhileCoordinatorMoves {
             return Ok(());
         }
         if self.rng.one_in(4) {
-            // Another one at once.
+            // Inject the next fault almost immediately.
             self.next_fault = self.now + below(&mut self.rng, 20);
         }
+
         self.unplanned();
         let at = self.victim();
         if self.settings.broken == Broken::NothingWithSlowDisks && self.rng.one_in(2) {
             return self.slow_down_disk(at);
         }
+
         let kind = self.rng.below(25);
         let id = self.nodes[at].id;
         self.trace.note(self.now, &[10, id.into(), i64::try_from(kind).unwrap()], || {
             format!("fault {kind} for {id}")
         });
+
         match kind {
             0..=3 => {
                 let down = 10 + below(&mut self.rng, 300);
@@ -64,13 +68,14 @@ impl World {
         Ok(())
     }
 
-    /// Any node, and often the one on which the records of a further topic depend: whoever has joined the
-    /// first replica of one that grows, and then that one; the leader of a compacted one, once the other
-    /// replica is behind.
+    /// Picks a random node, biased toward the one on which the extra topic's records depend. For the growing
+    /// topic, that is the replica that joined the ISR last, and then the original one. For the compacted
+    /// topic, it is the leader, once the follower has left the ISR.
     fn victim(&mut self) -> usize {
         // In a large cluster, the controllers would seldom be hit.
         let among = if self.nodes.len() > 4 && self.rng.one_in(2) { 3 } else { self.nodes.len() };
         let any = self.rng.below(among);
+
         let truth = &self.books.truth;
         let chosen = match self.settings.further {
             Further::Growing => truth
@@ -79,11 +84,12 @@ impl World {
             Further::Compacted => truth.partition(KEYED, 0).filter(|state| state.isr.len() == 1),
             Further::Nothing | Further::Transactions => None,
         };
+
         let last = chosen.and_then(|state| state.isr.last().copied()).filter(|_| self.rng.one_in(2));
         self.nodes.iter().position(|node| Some(node.id) == last).unwrap_or(any)
     }
 
-    /// Something happens that nobody planned.
+    /// Records an unplanned disruption.
     pub(super) fn unplanned(&mut self) {
         self.last_fault = self.now;
         if let Some(plan) = &mut self.books.plan {
@@ -91,18 +97,20 @@ impl World {
         }
     }
 
-    /// The process is gone; what it had written and not synced is still there. Its connections end.
+    /// Kills the process and closes its connections. Unsynced writes survive in the page cache.
     pub(super) fn kill(&mut self, at: usize, is_silent: bool, down: i64) {
         let node = &mut self.nodes[at];
         let id = node.id;
         let now = self.now;
         let Some(up) = node.up.take() else { return };
+
         let epoch = up.member.epoch();
         drop(up);
         (node.up_at, node.is_silent, node.paused_until) = (now + down, is_silent, 0);
         self.books.counters.kills += 1;
         self.trace.note(now, &[11, id.into()], || format!("node {id} is gone"));
         self.unplanned();
+
         if is_silent {
             return;
         }
@@ -113,6 +121,7 @@ impl World {
             if self.network.is_cut(id, to) {
                 continue;
             }
+
             let Some(up) = &node.up else { continue };
             let waiting = up.calls.iter().filter(|(_, call)| call.to == id).map(|(call, _)| *call);
             for call in waiting.collect::<Vec<_>>() {
@@ -131,6 +140,7 @@ impl World {
         if !self.settings.durable && self.books.would_void(id, |_| true) && !self.rng.one_in(30) {
             return;
         }
+
         self.kill(at, true, down);
         for disk in &self.nodes[at].disks {
             disk.disk.cut_power(self.rng.next_u64()).expect("it has no real files");
@@ -139,7 +149,7 @@ impl World {
         self.books.lost_power(id);
     }
 
-    /// Only where nothing may be lost by it.
+    /// Cuts the power to all nodes, but only with durable acknowledgements, where that must not lose data.
     fn cut_all_power(&mut self) {
         if !self.settings.durable {
             return;
@@ -150,7 +160,7 @@ impl World {
         }
     }
 
-    /// Some of a node's links, in one direction or both.
+    /// Cuts some of a node's links, in one direction or both.
     fn cut_links(&mut self, at: usize) {
         self.books.counters.cuts += 1;
         let id = self.nodes[at].id;
@@ -169,6 +179,7 @@ impl World {
         self.books.counters.full_disks += 1;
         let left = self.rng.below(3_000);
         let until = self.now + 500 + below(&mut self.rng, 4_000);
+
         let node = &mut self.nodes[at];
         node.full_until = until;
         let one = self.rng.below(node.disks.len());
@@ -178,7 +189,7 @@ impl World {
         }
     }
 
-    /// A disk without the metadata log fails; it will be mended, or replaced.
+    /// Fails a disk other than the metadata disk. It is repaired or replaced later.
     fn break_disk(&mut self, at: usize) {
         let until = self.now + 500 + below(&mut self.rng, 10_000);
         let disks = &mut self.nodes[at].disks;
@@ -189,7 +200,7 @@ impl World {
         }
     }
 
-    /// Whoever runs the nodes looks after disks.
+    /// Acts as the administrator: frees space on full disks, and repairs or replaces failed ones.
     pub(super) fn mend_disks(&mut self) {
         for at in 0..self.nodes.len() {
             let node = &mut self.nodes[at];
@@ -197,12 +208,14 @@ impl World {
                 node.full_until = 0;
                 node.disks.iter().for_each(|disk| disk.disk.set_space_left(None));
             }
+
             let now = self.now;
             let is_due = |disk: &LogDisk| disk.is_broken() && disk.broken_until <= now;
             for one in 0..self.nodes[at].disks.len() {
                 if !is_due(&self.nodes[at].disks[one]) {
                     continue;
                 }
+
                 self.kill(at, false, 100);
                 self.nodes[at].disks[one].mend();
                 if self.rng.one_in(2) {
@@ -212,8 +225,8 @@ impl World {
         }
     }
 
-    /// A node comes back with empty disks, under new directory ids; that with the metadata log only where the
-    /// voters that are left are a majority that has everything.
+    /// Restarts a node with some empty disks, which have new directory IDs. The metadata disk is replaced
+    /// only if the remaining voters are a majority and have the whole log.
     fn replace_disks(&mut self, at: usize) {
         let count = self.nodes[at].disks.len();
         let some: Vec<usize> = (0..count).filter(|_| !self.rng.one_in(3)).collect();
@@ -228,6 +241,7 @@ impl World {
         let Some(leader) = leader.map(|up| up.controller.quorum()).find(|quorum| quorum.is_active()) else {
             return false;
         };
+
         let status = leader.status();
         let votes = |node: &super::node::Node| {
             status.voters.iter().any(|voter| (voter.id, voter.directory_id) == (node.id, node.directory()))
@@ -236,7 +250,7 @@ impl World {
         all_vote && status.high_watermark == status.log_end_offset
     }
 
-    /// Some disks of a node are new ones, where that leaves every promise to somebody.
+    /// Replaces the given disks, unless they store the last intact replica of a partition.
     fn replace(&mut self, at: usize, some: &[usize]) {
         let node = &self.nodes[at];
         let id = node.id;
@@ -248,21 +262,24 @@ impl World {
         if some.is_empty() || self.books.would_void(id, |part| affected.contains(part)) {
             return;
         }
+
         self.books.counters.new_disks += 1;
         let down = 100 + below(&mut self.rng, 1_000);
         self.kill(at, false, down);
         self.books.lost(id, |part| affected.contains(part));
+
         let settings = self.settings;
         some.iter().for_each(|one| self.nodes[at].replace_disk(&settings, *one));
         self.nodes[at].up_at = self.now + down;
     }
 
-    /// The faults are over.
+    /// Ends all faults.
     pub(super) fn heal(&mut self) {
         self.unplanned();
         self.faulty = false;
         self.weather = Weather::FINE;
         self.network.heal();
+
         for at in 0..self.nodes.len() {
             let node = &self.nodes[at];
             let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
@@ -272,6 +289,7 @@ impl World {
                 self.kill(at, false, 10);
             }
         }
+
         for node in &mut self.nodes {
             for disk in &mut node.disks {
                 disk.disk.set_space_left(None);
@@ -283,7 +301,7 @@ impl World {
         self.trace.note(self.now, &[12], || "the faults are over".to_owned());
     }
 
-    /// What is not yet as it has to be.
+    /// Returns the reason if the cluster has not converged.
     pub(super) fn lacks(&self) -> Option<String> {
         let mut controllers = Vec::new();
         for node in &self.nodes {
@@ -298,6 +316,7 @@ impl World {
         let [active] = controllers.as_slice() else {
             return Some(format!("{} controllers are active", controllers.len()));
         };
+
         let end = active.controller.quorum().next_offset();
         for node in &self.nodes {
             let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
@@ -313,6 +332,7 @@ impl World {
                 return Some(format!("node {} has metadata up to {known} of {end}", node.id));
             }
         }
+
         let voters = active.controller.quorum().status().voters;
         let votes = |node: &&super::node::Node| {
             voters.iter().any(|voter| (voter.id, voter.directory_id) == (node.id, node.directory()))
@@ -321,9 +341,11 @@ impl World {
         if let Some(node) = all.clone().find(|node| !votes(node)) {
             return Some(format!("node {} is no voter", node.id));
         }
+
         if self.books.truth.topics.iter().count() < wanted(&self.settings).len() {
             return Some("there are no topics".to_owned());
         }
+
         let lacks_members = || {
             let lack = self.client.members.lack();
             lack.filter(|_| !self.books.is_void(OFFSETS_TOPIC))
@@ -342,6 +364,7 @@ impl World {
                 if state.isr.len() < state.replicas.len() || state.leader < 0 || state.is_reassigning() {
                     return Some(format!("{}-{index} is not whole: {state:?}", topic.name));
                 }
+
                 let mut ends = Vec::new();
                 for node in self.nodes.iter().filter(|node| state.replicas.contains(&node.id)) {
                     let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
@@ -349,6 +372,7 @@ impl World {
                     else {
                         return Some(format!("{}-{index} is not on {}", topic.name, node.id));
                     };
+
                     let lies = partition.directory().id();
                     let is_told = state.directory_of(node.id) == Some(lies);
                     if !is_told && self.settings.directories > 1 {
@@ -359,6 +383,7 @@ impl World {
                     }
                     ends.push((partition.log_end_offset(), partition.high_watermark()));
                 }
+
                 let same = ends
                     .iter()
                     .all(|(end, high)| end == high && Some((end, high)) == ends.first().map(|(a, b)| (a, b)));

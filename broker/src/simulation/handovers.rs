@@ -23,15 +23,18 @@ impl World {
         {
             return Ok(());
         }
+
         self.books.counters.handovers += 1;
         self.unplanned();
         let back_at = self.now + 200 + below(&mut self.rng, 500);
         self.nodes[at].paused_until = self.nodes[at].paused_until.max(back_at + 400);
+
         // It finds both changes when it resumes, and applies only the newest image.
         self.nodes[at].set_clock(self.now);
         if let Some(broker) = self.nodes[at].up.as_mut().and_then(|up| up.broker.as_mut()) {
             broker.apply_at = Some(clock::monotonic_ms() + back_at - self.now + 600);
         }
+
         self.client.hand_back = Some((back_at, id));
         self.elect(other)
     }

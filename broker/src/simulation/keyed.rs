@@ -1,5 +1,5 @@
-//! Records with keys, and what a cleaned log is like: of each key it has one record below where it was
-//! cleaned, whatever was cut off and written anew since.
+//! Writes keyed records and checks compaction. Below the cleaner checkpoint, a log must have at most one
+//! record per key, even after it was truncated and written again.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::replication::answers::content;
 const KEYS: usize = 5;
 
 impl World {
-    /// Writes some keys anew, or deletes them, on whatever node takes it.
+    /// Writes values or tombstones for random keys to the current leader.
     pub(super) fn produce_keyed(&mut self) -> Result<(), Violation> {
         let leader = self.books.truth.partition(KEYED, 0).map_or(-1, |state| state.leader);
         let Some(at) = self.nodes.iter().position(|node| node.id == leader) else { return Ok(()) };
@@ -25,26 +25,30 @@ impl World {
         if node.paused_until > self.now {
             return Ok(());
         }
+
         node.set_clock(self.now);
         let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
         let Some(partition) = broker.and_then(|broker| broker.partitions.find(KEYED, 0)) else {
             return Ok(());
         };
+
         let mut batch = BatchBuilder::new(0);
         for _ in 0..=self.rng.below(2) {
             let key = Some(Bytes::from(format!("key-{}", self.rng.below(KEYS))));
             let value = (!self.rng.one_in(4)).then(|| Bytes::from_static(b"value"));
             batch.push(Record { timestamp: clock::now().0, key, value, ..Record::default() });
         }
+
         let written = partition.append(batch.build(), Origin::Client, RequiredAcks::Leader, clock::now());
         self.trace.note(self.now, &[17, leader.into()], || format!("{KEYED} on {leader}: {written:?}"));
         self.touch(at)
     }
 }
 
-/// Looks at a log after a cleaning.
+/// Checks that no key occurs twice below the cleaner checkpoint.
 pub(super) fn check_cleaned(node: i32, partition: &Partition) -> Result<(), Violation> {
     let Some(cleaned) = partition.cleaned_up_to() else { return Ok(()) };
+
     let mut seen = BTreeSet::new();
     for raw in content(partition, partition.log_start_offset(), cleaned) {
         let batch = Batch::parse(&raw).unwrap();

@@ -1,8 +1,7 @@
-//! Members of groups: they join, sync, send heartbeats, commit, leave or die, and look for the coordinator
-//! again whenever it is another one.
+//! Members of classic groups. They join, sync, send heartbeats, commit, leave or crash, and rediscover the
+//! coordinator when it moves.
 //!
-//! The leader of a generation gives every member an assignment that says who made it, for which generation
-//! and for whom.
+//! The group leader gives each member an assignment that names the leader, the generation and the member.
 
 use std::collections::BTreeMap;
 
@@ -23,9 +22,8 @@ use super::topics::TOPIC;
 use super::world::{World, below};
 
 const GROUPS: usize = 2;
-/// Of each group, at most.
+/// The maximum number of members per group.
 const MEMBERS: usize = 3;
-/// How long a member waits for an answer, in ms.
 const RESPONSE_TIMEOUT_MS: i64 = 10_000;
 
 #[derive(Default)]
@@ -35,19 +33,19 @@ pub(super) struct Members {
     asked: Vec<PendingRequest>,
 }
 
-/// Where a member is, or may be.
+/// A slot that one member at a time can occupy.
 struct Seat {
     group: Str,
     is_taken: bool,
     next_at: i64,
-    /// What is asked now; an answer to anything else is too late.
+    /// The number of the current request. Responses to earlier requests are stale.
     asking: u64,
     member: Member,
 }
 
 #[derive(Default)]
 struct Member {
-    /// Empty until one is given.
+    /// Empty until the coordinator assigns an ID.
     id: Str,
     generation: i32,
     standing: Standing,
@@ -57,7 +55,7 @@ struct Member {
 enum Standing {
     #[default]
     Outside,
-    /// With the ids of all members where it leads.
+    /// Contains the IDs of all members if this member is the leader.
     Joined(Vec<Str>),
     Assigned,
 }
@@ -81,7 +79,7 @@ struct PendingRequest {
     number: u64,
     node: i32,
     life: u64,
-    /// Under which the coordinator answers.
+    /// The coordinator's leader epoch.
     leader_epoch: i32,
     until: i64,
     what: MemberRequest,
@@ -101,7 +99,8 @@ impl Members {
         self.seats = (0..GROUPS * MEMBERS).map(seat).collect();
     }
 
-    /// What is not as it has to be: of each group all members are in one generation.
+    /// Returns the reason if a group has not converged. All its members must be assigned in the same
+    /// generation.
     pub(super) fn lack(&self) -> Option<String> {
         let mut generations = BTreeMap::new();
         for seat in self.seats.iter().filter(|seat| seat.is_taken) {
@@ -124,11 +123,12 @@ fn who_assigned(leader: &Str, generation: i32, member: &Str) -> Bytes {
 }
 
 impl World {
-    /// Lets every member do what it has to.
+    /// Runs every member whose next action is due.
     pub(super) fn members_act(&mut self) -> Result<(), Violation> {
         if self.client.members.seats.is_empty() {
             self.client.members.fill();
         }
+
         for seat in 0..self.client.members.seats.len() {
             if self.client.members.seats[seat].next_at <= self.now {
                 self.member_acts(seat)?;
@@ -148,8 +148,9 @@ impl World {
             (seat.member, seat.asking) = (Member::default(), 0);
             return Ok(());
         }
+
         let what = match &seat.member.standing {
-            // Without a word.
+            // The member crashes without sending LeaveGroup.
             _ if faulty && chance < 3 => {
                 seat.is_taken = false;
                 self.books.counters.member_deaths += 1;
@@ -165,6 +166,7 @@ impl World {
             }
             Standing::Assigned => MemberRequest::Heartbeat,
         };
+
         let leader = self.books.truth.partition(OFFSETS_TOPIC, 0).map_or(-1, |state| state.leader);
         let any = self.up_and_running();
         let chosen = self.nodes.iter().position(|node| node.id == leader).filter(|_| !self.rng.one_in(5));
@@ -180,10 +182,12 @@ impl World {
         members.named += 1;
         let seat = &mut members.seats[at];
         let number = members.named;
+
         let node = &mut self.nodes[node_at];
         node.set_clock(now);
         let Some(broker) = running(node, now) else { return Ok(()) };
         let Some(leader_epoch) = broker.groups.leader_epoch(&seat.group) else { return Ok(()) };
+
         let answer = seat.ask(&mut broker.groups, &what, number);
         seat.asking = number;
         if matches!(what, MemberRequest::Join | MemberRequest::Sync) {
@@ -192,6 +196,7 @@ impl World {
         if matches!(what, MemberRequest::Leave) {
             seat.is_taken = false;
         }
+
         let id = node.id;
         let life = node.life;
         let until = now + RESPONSE_TIMEOUT_MS;
@@ -208,11 +213,12 @@ impl World {
         self.touch(node_at)
     }
 
-    /// Looks what the coordinator on a node has answered.
+    /// Polls the members' pending requests to a node, and handles the completed ones.
     pub(super) fn members_hear(&mut self, at: usize) -> Result<(), Violation> {
         let id = self.nodes[at].id;
         let life = self.nodes[at].life;
         let is_up = self.nodes[at].up.is_some();
+
         let mut next = 0;
         while let Some(asked) = self.client.members.asked.get_mut(next) {
             let is_lost = asked.until < self.now || (asked.node == id && (asked.life != life || !is_up));
@@ -230,6 +236,7 @@ impl World {
                     answer => answer,
                 },
             };
+
             let asked = self.client.members.asked.swap_remove(next);
             self.member_hears(&asked, answer)?;
         }
@@ -247,12 +254,14 @@ impl World {
         if is_current {
             seat.next_at = seat.next_at.min(now + 50 + below(&mut self.rng, 400));
         }
+
         let group = seat.group.clone();
         let Some(answer) = answer else { return Ok(()) };
         let error = match &answer {
             Ok(Heard::Joined(Err(refused))) => Some(refused.error),
             other => other.as_ref().err().copied(),
         };
+
         if error.is_none() {
             self.books.coordinates(asked.node, asked.leader_epoch)?;
         }
@@ -265,9 +274,11 @@ impl World {
             self.books.committed(group, *offset);
             return Ok(());
         }
+
         if !is_current {
             return Ok(());
         }
+
         match answer {
             Ok(Heard::Joined(Ok(joined))) => {
                 self.books.led(&group, asked.leader_epoch, &joined)?;
@@ -287,7 +298,7 @@ impl World {
     }
 }
 
-/// The node's broker, where it can be asked.
+/// The node's broker, unless it is down or paused.
 fn running(node: &mut Node, now: i64) -> Option<&mut super::broker::Broker> {
     if node.paused_until > now {
         return None;
@@ -306,6 +317,7 @@ impl Seat {
         let member = &self.member;
         let member_id = member.id.clone();
         let generation = member.generation;
+
         let fates = match what {
             MemberRequest::Join => {
                 let join = member.joining(number);
@@ -334,6 +346,7 @@ impl Seat {
                 })
             }
         };
+
         fates.map(|fates| only(fates).map(|()| Heard::Done)).boxed()
     }
 }
@@ -397,7 +410,7 @@ impl Member {
         }
     }
 
-    /// What it makes of an error, as clients do.
+    /// Handles an error as a real client does.
     fn refused(&mut self, error: Option<ErrorCode>) {
         match error {
             Some(ErrorCode::UnknownMemberId) => *self = Self::default(),
@@ -409,31 +422,33 @@ impl Member {
     }
 }
 
-/// What is known of groups with members.
+/// The history of the classic groups' generations.
 #[derive(Default)]
 pub(super) struct Generations {
-    /// Who coordinates, by the epoch under which `__consumer_offsets` is led.
+    /// The coordinator for each leader epoch of `__consumer_offsets`.
     coordinators: BTreeMap<i32, i32>,
-    /// Who leads a generation, by that epoch: nothing of it is written down before it is assigned.
+    /// The group leader by group, leader epoch and generation. The key includes the epoch because a
+    /// generation is not persisted until it has an assignment.
     led: BTreeMap<(Str, i32, i32), Str>,
-    /// Whose assignments a generation has.
+    /// The leader that computed each generation's assignment.
     assigned: BTreeMap<(Str, i32), Str>,
 }
 
 impl super::books::Books {
-    /// A coordinator has answered under this epoch of the partition's leader.
+    /// Checks that only one coordinator responds in each leader epoch.
     fn coordinates(&mut self, node: i32, leader_epoch: i32) -> Result<(), Violation> {
         let known = *self.generations.coordinators.entry(leader_epoch).or_insert(node);
         ensure(known == node, || format!("{known} and {node} coordinate in epoch {leader_epoch}"))
     }
 
-    /// A member was told who leads its generation.
+    /// Checks a JoinGroup response: a generation has one leader, and only the leader gets the member list.
     fn led(&mut self, group: &Str, leader_epoch: i32, joined: &Joined) -> Result<(), Violation> {
         let key = (group.clone(), leader_epoch, joined.generation);
         let known = self.generations.led.entry(key).or_insert_with(|| joined.leader.clone());
         ensure(*known == joined.leader, || {
             format!("generation {} of {group} is led by {known} and {}", joined.generation, joined.leader)
         })?;
+
         let leads = joined.leader == joined.member_id;
         ensure(leads != joined.members.is_empty(), || {
             format!(
@@ -445,7 +460,7 @@ impl super::books::Books {
         })
     }
 
-    /// A member was told its assignment.
+    /// Checks a SyncGroup response: the assignment is for this member and from the generation's leader.
     fn assigned(
         &mut self,
         group: &Str,
@@ -456,12 +471,14 @@ impl super::books::Books {
         if self.is_void(OFFSETS_TOPIC) {
             return Ok(());
         }
+
         let text = String::from_utf8_lossy(found);
         let maker = text.split('/').next().unwrap_or_default();
         let known = self.generations.assigned.entry((group.clone(), generation)).or_insert_with(|| {
             self.counters.generations += 1;
             Str::from(maker)
         });
+
         let is_right = *found == who_assigned(known, generation, member);
         ensure(is_right, || {
             format!("{member} of {group} gets {text:?} in {generation}, which {known} has assigned")

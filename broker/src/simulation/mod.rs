@@ -1,12 +1,13 @@
-//! Whole clusters of the shipped code in one thread, from a seed: quorum, controller, membership, partitions,
-//! their moves between nodes and directories, fetchers, coordinators and their requests to other brokers.
-//! Only the clocks, the disks and the network are simulated (`ottla_testkit`). See `faults` for what goes
-//! wrong and `books` for what must be true after every event; when the faults are over, everything has to
-//! come together.
+//! Deterministic, single-threaded simulation of whole clusters from a seed. It runs the production code of
+//! the quorum, controller, broker lifecycle, partitions, reassignments, log directory moves, fetchers,
+//! coordinators and inter-broker requests. Only clocks, disks and the network are simulated
+//! (`ottla_testkit`). `faults` injects failures, and `checker` checks the invariants after every event. After
+//! the faults end, the cluster must converge.
 //!
-//! `OTTLA_SIMULATION_SEED=n` replays one seed and prints what happens, `OTTLA_SIMULATION_SEEDS=n` tries that
-//! many from `OTTLA_SIMULATION_FIRST` on, which else is a number that nobody has tried: in CI, one that the
-//! commit decides (`OTTLA_FRESH_SEED`). `OTTLA_SIMULATION_TRANSACTIONS=1` gives every world transactions.
+//! - `OTTLA_SIMULATION_SEED=n` replays one seed and prints its trace.
+//! - `OTTLA_SIMULATION_SEEDS=n` runs `n` seeds, starting at `OTTLA_SIMULATION_FIRST`. The default is a fresh
+//!   seed, which CI derives from the commit (`OTTLA_FRESH_SEED`).
+//! - `OTTLA_SIMULATION_TRANSACTIONS=1` enables transactions in every run.
 
 mod actors;
 mod books;
@@ -35,50 +36,49 @@ use ottla_testkit::seeds::{Told, asked, fresh, from_environment};
 use world::World;
 
 const SEED: &str = "OTTLA_SIMULATION_SEED";
-/// Fewer are no schedule.
+/// The minimum number of events before the faults end.
 const EVENTS: u64 = 5_000;
-/// Schedules of an ordinary run. All of them, however long that takes: the same ones fail on a slow machine.
+/// The default number of seeds. There is no time limit, so that a slow machine finds the same failures.
 const SCHEDULES: u64 = 300;
-/// Within so many a broken rule must be found.
+/// An injected bug must be detected within this many seeds.
 const FOUND_WITHIN: u64 = 3_000;
 
-/// A rule that is broken on purpose. Those of the quorum are broken in `ottla_quorum`.
+/// The variant of a run: an injected bug, or a special workload without one. Quorum bugs are injected in
+/// `ottla_quorum`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Broken {
     Nothing,
-    /// What the leader has is acknowledged.
+    /// Bug: the leader acknowledges a write before it is replicated.
     AckAtOwnEnd,
-    /// A follower goes on where its log ends, whatever its history.
+    /// Bug: a follower fetches from its log end without truncating a divergent tail.
     NoTruncation,
-    /// What is not on disk counts although disks may forget it.
+    /// Bug: unsynced writes are treated as durable.
     CountUnsynced,
-    /// Replicas that are only being added do not count for a leader's minimum in sync, and do for the
-    /// controller's.
+    /// Bug: the leader ignores adding replicas in the effective min ISR, while the controller counts them.
     MissAdding,
-    /// What was cut off a log still counts as cleaned.
+    /// Bug: truncation does not move the cleaner checkpoint back.
     RememberCleaned,
-    /// A commit is confirmed by whatever high watermark there is.
+    /// Bug: the high watermark confirms an offset commit regardless of the leader epoch.
     ForgetEpoch,
-    /// Nothing, in a world with transactions and a consumer group.
+    /// Transactions and a consumer group.
     NoTransactionRule,
-    /// Nothing, in a world with a share group and a streams group.
+    /// A share group and a streams group.
     NoSharingRule,
-    /// A leader takes a transaction's first batch without asking its coordinator.
+    /// Bug: a leader appends a transaction's first batch without verifying it with the coordinator.
     NoVerification,
-    /// An EndTxn of version 1 arrives during the next transaction.
+    /// Bug: in transaction version 1, an EndTxn arrives during the next transaction.
     LateEnd,
-    /// A coordinator returns a stable offset without confirming that it still leads.
+    /// Bug: a coordinator returns a stable offset without confirming that it is still the leader.
     NoLeadershipCheck,
-    /// Nothing, in a cluster of 30 brokers. Other worlds have three or four.
+    /// A cluster of 30 brokers instead of three or four.
     NothingInLargeCluster,
-    /// Nothing, in a cluster of 30 brokers whose only fault is that the standby controllers pause.
+    /// A cluster of 30 brokers whose only fault is that the standby controllers pause.
     NothingWhileQuorumStalls,
-    /// Nothing, in a world with transactions where no node fails, but the coordinator often misses a change
-    /// of leader.
+    /// Transactions without node failures, where the coordinator often misses a leader change.
     NothingWhileCoordinatorMoves,
-    /// Nothing, in a world with transactions, a compacted topic and a backup.
+    /// Transactions, a compacted topic and a backup.
     NothingWithBackup,
-    /// Nothing, in a world where half of the faults are slow or stalled disks.
+    /// Half of the faults are slow or stalled disks.
     NothingWithSlowDisks,
 }
 
@@ -96,32 +96,32 @@ impl Broken {
     }
 }
 
-/// A topic that some worlds have beside the others.
+/// An additional topic that only some runs have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Further {
     Nothing,
-    /// It begins with one replica.
+    /// A topic that starts with one replica.
     Growing,
-    /// It is compacted, and its logs are cut below what was cleaned.
+    /// A compacted topic whose logs get truncated below the cleaner checkpoint.
     Compacted,
-    /// Transactions write to it, and a consumer group shares it out.
+    /// A topic that transactions write to and a consumer group subscribes to.
     Transactions,
 }
 
-/// What a cluster is like.
+/// The configuration of a simulated cluster.
 #[derive(Debug, Clone, Copy)]
 struct Settings {
     voters: i32,
     durable: bool,
     elr: bool,
-    /// Old records are deleted.
+    /// Whether retention deletes old records.
     retains: bool,
-    /// Brokers that are told to stop serve on for a while where others cannot do without them.
+    /// Whether a broker delays its shutdown while the cluster cannot stay available without it.
     patient: bool,
-    /// Log directories of a node, each on a disk of its own.
+    /// The number of log directories per node, each on its own disk.
     directories: usize,
     further: Further,
-    /// What transactions write to is compacted, and loses its markers soon.
+    /// Whether the transactional topic is compacted, with a short retention for markers.
     cleans_markers: bool,
     /// The level of `transaction.version`. At level 0 the log does not record a transaction's version, and a
     /// new coordinator assumes version 1.
@@ -130,7 +130,7 @@ struct Settings {
 }
 
 ottla_testkit::counters! {
-    /// What happened.
+    /// Event counts, used to check the coverage of a run.
     struct Counters {
         schedules,
         events,
@@ -184,7 +184,7 @@ ottla_testkit::counters! {
 }
 
 impl Counters {
-    /// Whether everything happened that is to happen often.
+    /// Whether every common kind of event has occurred.
     fn all_happened(&self) -> bool {
         let never = |(_, value): &(_, u64)| *value == 0;
         let rare = [
@@ -220,19 +220,23 @@ fn a_cluster_loses_nothing_and_comes_together_again() {
     if std::env::var("OTTLA_SIMULATION_LOG").is_ok() {
         drop(tracing_subscriber::fmt().with_writer(std::io::stdout).without_time().try_init());
     }
+
     let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh);
     let seeds = from_environment("OTTLA_SIMULATION", first, SCHEDULES);
     println!("seeds from {first} on");
+
     let is_any = asked("OTTLA_SIMULATION_TRANSACTIONS").is_none();
     let began = Instant::now();
     let mut total = Counters::default();
     let is_covered = |total: &Counters| seeds.len() < 50 || !is_any || total.all_happened();
+
     // A few hundred seeds can miss the rarest event by chance. The run then continues until it happens.
     let extra = (first..).skip(seeds.len()).take(1_500);
     for (done, seed) in seeds.iter().copied().chain(extra).enumerate() {
         if done >= seeds.len() && is_covered(&total) {
             break;
         }
+
         let _told = Told(SEED, seed);
         match run(seed, if is_any { Broken::Nothing } else { Broken::NoTransactionRule }) {
             Ok(counters) => total.add(&counters),
@@ -242,6 +246,7 @@ fn a_cluster_loses_nothing_and_comes_together_again() {
             println!("{:?} {total:?}", began.elapsed());
         }
     }
+
     println!("{:?} {total:?}", began.elapsed());
     assert!(is_covered(&total), "something never happens: {total:?}");
 }
@@ -254,6 +259,7 @@ fn run_seeds(world: Broken, schedules: u64) -> Counters {
         let _told = Told(SEED, seed);
         total.add(&run(seed, world).unwrap_or_else(|violation| panic!("{SEED}={seed}: {violation}")));
     }
+
     println!("from seed {first} on: {total:?}");
     total
 }
@@ -296,7 +302,7 @@ fn a_seed_is_a_world() {
     }
 }
 
-/// Of the worlds that are as they have to be, the first that is not any more with the rule broken.
+/// Asserts that some seed fails with the injected bug, and passes without it.
 fn found(what: &str, broken: impl Fn(u64) -> Result<Counters, String>) {
     let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or(0);
     let fails = |seed: u64| Some((seed, broken(seed).err()?)).filter(|_| run(seed, Broken::Nothing).is_ok());
@@ -327,7 +333,7 @@ fn broken_rules_of_coordinators_are_noticed() {
     }
 }
 
-/// As [`found`], in worlds with transactions and a consumer group. `broken` is given the run without a fault.
+/// Like `assert_detected`, with transactions and a consumer group. `run_with_bug` receives the baseline run.
 fn found_by_actors(
     what: impl std::fmt::Debug,
     broken: impl Fn(u64, &dyn Fn() -> Result<Counters, String>) -> Result<Counters, String>,
@@ -343,6 +349,7 @@ fn broken_rules_of_transactions_are_noticed() {
     for broken in Broken::OF_TRANSACTIONS {
         found_by_actors(broken, |seed, _| run(seed, broken));
     }
+
     for rule in [
         Invariant::ResumeMarkers,
         Invariant::RepeatMarkers,
@@ -408,8 +415,10 @@ fn found_within_200_seeds(rule: Invariant, world: Broken, symptoms: &[&str]) {
         let whole = || run(seed, world);
         breaking(rule, whole).err().filter(|_| whole().is_ok()).map(|violation| (seed, violation))
     };
+
     let found = (first..first + 200).find_map(violation);
     println!("{rule:?}: {found:?}");
+
     let Some((_, violation)) = found else { panic!("no seed notices that {rule:?} is broken") };
     assert!(symptoms.iter().any(|it| violation.contains(it)), "{violation}");
 }

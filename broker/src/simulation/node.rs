@@ -1,4 +1,4 @@
-//! A node: its clock, its disk, and the process, if it runs.
+//! A simulated node: its clock, its disks and, while it is up, its process.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -32,17 +32,17 @@ pub(super) const CLUSTER: &str = "4L6g3nShT-eMCtK--X86sw";
 pub(super) struct Node {
     pub(super) id: i32,
     pub(super) clock: NodeClock,
-    /// The first has the metadata log.
+    /// The first disk stores the metadata log.
     pub(super) disks: Vec<LogDisk>,
-    /// How often it was started.
+    /// The number of times that the node has started.
     pub(super) life: u64,
     pub(super) up: Option<Up>,
     pub(super) up_at: i64,
-    /// Nobody answers for it while it is down.
+    /// While the node is down, requests to it time out instead of failing immediately.
     pub(super) is_silent: bool,
     pub(super) paused_until: i64,
     pub(super) full_until: i64,
-    /// When it has something to do, in the world's ms.
+    /// The node's next deadline, in simulation ms.
     pub(super) due: i64,
 }
 
@@ -50,10 +50,10 @@ pub(super) struct Node {
 pub(super) struct LogDisk {
     pub(super) disk: FaultyDisk,
     pub(super) path: PathBuf,
-    /// Of the directory.
+    /// The directory ID.
     pub(super) id: Uuid,
     generation: u8,
-    /// Until when everything fails, in the world's ms; 0 where nothing does.
+    /// All I/O fails until this time, in simulation ms. 0 if the disk is healthy.
     pub(super) broken_until: i64,
 }
 
@@ -62,26 +62,26 @@ pub(super) struct Up {
     pub(super) controller: SimulatedController,
     pub(super) member: Member,
     pub(super) wanted: Wanted,
-    /// From when on it stops even if others cannot do without it, in the world's ms.
+    /// The time after which the broker shuts down even if that reduces availability, in simulation ms.
     pub(super) insists_from: i64,
     pub(super) beating: bool,
-    /// Monotonic ms.
+    /// The time of the next heartbeat, in monotonic ms.
     pub(super) beat_at: i64,
     pub(super) broker: Option<Broker>,
     pub(super) calls: BTreeMap<u64, Call>,
     pub(super) next_call: u64,
     pub(super) served: Vec<Served>,
-    /// Since when it may stop, in the world's ms.
+    /// When the controller allowed the shutdown, in simulation ms.
     pub(super) may_stop_since: Option<i64>,
-    /// Since when its registration is gone.
+    /// When the broker lost its registration.
     pub(super) removed_since: Option<i64>,
-    /// The committed offset, and the end of the metadata log.
+    /// The committed offset and the end offset of the metadata log at the last check.
     pub(super) seen: (i64, i64),
 }
 
 pub(super) struct Served {
     pub(super) caller: Caller,
-    /// For whom a vote is asked: epoch and candidate.
+    /// For a Vote request, the epoch and the candidate.
     pub(super) vote: Option<(i32, ReplicaKey)>,
     pub(super) future: Pin<Box<dyn Future<Output = Reply> + Send>>,
 }
@@ -124,23 +124,23 @@ impl Node {
         ReplicaKey::new(self.id, self.directory())
     }
 
-    /// Of the directory with the metadata log.
+    /// The ID of the metadata log directory.
     pub(super) fn directory(&self) -> Uuid {
         self.disks[0].id
     }
 
-    /// Whether errors of disks are to be expected.
+    /// Whether a disk is full or has failed, so that I/O errors are expected.
     pub(super) fn is_ailing(&self) -> bool {
         self.full_until > 0 || self.disks.iter().any(LogDisk::is_broken)
     }
 
-    /// The disks that have a directory of the partition's name.
+    /// The indexes of the disks that have a directory for the partition.
     pub(super) fn disks_with(&self, name: &str) -> Vec<usize> {
         let has = |at: &usize| self.disks[*at].has(name);
         (0..self.disks.len()).filter(has).collect()
     }
 
-    /// A new disk in the place of one.
+    /// Replaces a disk with an empty one that has a new directory ID.
     pub(super) fn replace_disk(&mut self, settings: &Settings, at: usize) {
         let disk = &mut self.disks[at];
         disk.generation += 1;
@@ -149,7 +149,7 @@ impl Node {
         self.format(settings, at, false);
     }
 
-    /// An empty disk, as `kafka-storage format` leaves it.
+    /// Creates an empty disk, formatted as by `kafka-storage format`.
     fn format(&mut self, settings: &Settings, at: usize, first: bool) {
         let disk = FaultyDisk::in_memory();
         let root = self.disks[at].path.clone();
@@ -158,6 +158,7 @@ impl Node {
         if at > 0 {
             return disk.settle();
         }
+
         let mut records = Bootstrap::default();
         if settings.elr {
             records.records.push(bootstrap::feature_level(features::ELIGIBLE_LEADER_REPLICAS, 1));
@@ -166,6 +167,7 @@ impl Node {
             records.records.push(bootstrap::feature_level(features::TRANSACTION_VERSION, level));
         }
         bootstrap::write(&disk, &root, &records, 1).unwrap();
+
         if first && self.id <= settings.voters {
             let voter = |id| Voter::standalone(id, directory(id, 0, 1), vec![endpoint(id)]);
             let voters = (1..=settings.voters).fold(VoterSet::default(), |set, id| set.with(voter(id)));
@@ -174,22 +176,24 @@ impl Node {
         disk.settle();
     }
 
-    /// Lets the clocks of this thread be this node's.
+    /// Sets this thread's clocks to the node's time.
     pub(super) fn set_clock(&self, now: i64) {
         clock::set(Some((TimestampMs(self.clock.wall(now)), self.clock.monotonic(now))));
     }
 
-    /// The process starts.
+    /// Starts the node's process.
     pub(super) fn start(&mut self, settings: &Settings, now: i64) -> Result<(), String> {
         self.life += 1;
         self.set_clock(now);
         let config = Arc::new(self.config(settings));
+
         let mut incarnation = [9; 16];
         incarnation[0] = u8::try_from(self.id).unwrap();
         incarnation[8..].copy_from_slice(&self.life.to_be_bytes());
         let incarnation_id = Uuid::from_bytes(incarnation);
         let identity =
             ControllerIdentity { cluster_id: CLUSTER.into(), directory_id: self.directory(), incarnation_id };
+
         let previous_epoch = self.previous_epoch().map_err(|error| error.to_string())?;
         let registration = BrokerRegistration {
             id: self.id,
@@ -199,10 +203,12 @@ impl Node {
             log_dirs: self.disks.iter().filter(|disk| !disk.is_broken()).map(|disk| disk.id).collect(),
             previous_epoch,
         };
+
         let of_controller =
             ControllerSettings { config: Arc::clone(&config), identity, links: NodeLinks::default() };
         let disk = Arc::new(self.disks[0].disk.clone());
         let controller = SimulatedController::open(of_controller, disk).map_err(|error| error.to_string())?;
+
         let seen = (-1, controller.quorum().next_offset());
         self.up = Some(Up {
             config,
@@ -224,24 +230,25 @@ impl Node {
         Ok(())
     }
 
-    /// Whether the directory is on a disk that works.
+    /// Whether the directory is online and its disk is healthy.
     pub(super) fn works(&self, directory: &LogDirectory) -> bool {
         !directory.is_offline()
             && self.disks.iter().any(|disk| disk.path == directory.path() && !disk.is_broken())
     }
 
-    /// Under which all directories were closed in order.
+    /// The broker epoch of the clean shutdown markers, or -1 unless all directories agree.
     fn previous_epoch(&self) -> Result<i64, LogError> {
         let mut epochs = Vec::new();
         for disk in &self.disks {
             let mark = if disk.is_broken() { None } else { CleanShutdown::read(&disk.disk, &disk.path)? };
             epochs.push(mark.map_or(-1, |mark| mark.broker_epoch));
         }
+
         epochs.dedup();
         Ok(if let [same] = epochs.as_slice() { *same } else { -1 })
     }
 
-    /// The log directories, as a start finds them.
+    /// The log directories in the state that a starting broker would find.
     pub(super) fn log_directories(&self) -> Vec<Arc<LogDirectory>> {
         let failures = Arc::new(Notify::new());
         let found = |of: &LogDisk| {
@@ -268,6 +275,7 @@ impl Node {
         if is_voter {
             listeners += &format!(",CONTROLLER://node-{id}:9093");
         }
+
         let durable = settings.durable && settings.broken != super::Broken::CountUnsynced;
         let overrides = [
             ("process.roles", if is_voter { "broker,controller" } else { "broker" }),
@@ -315,26 +323,26 @@ impl LogDisk {
         self.broken_until > 0
     }
 
-    /// Nothing works for a while.
+    /// Makes all I/O fail.
     pub(super) fn fail(&mut self, until: i64) {
         self.broken_until = until;
         self.disk.set_broken(Some(self.disk.root()));
     }
 
-    /// What it had is there again.
+    /// Ends the failure. The data is intact.
     pub(super) fn mend(&mut self) {
         self.broken_until = 0;
         self.disk.set_broken(None);
     }
 
-    /// Whether it has a directory of that name. Of a broken one nobody knows.
+    /// Whether the disk has a directory with this name. False while the disk is broken.
     fn has(&self, name: &str) -> bool {
         self.disk.len(&self.path.join(name)).is_ok_and(|len| len.is_some())
     }
 }
 
 impl Up {
-    /// When something is to be done by itself, in monotonic ms.
+    /// The process's next deadline, in monotonic ms.
     pub(super) fn next_deadline(&self) -> i64 {
         let mut due = self.controller.next_deadline();
         if !self.beating {

@@ -1,4 +1,4 @@
-//! What travels between nodes.
+//! The messages that simulated nodes exchange.
 
 use ottla_quorum::{Correlation, QuorumRequest, QuorumResponse};
 use ottla_wire::messages::{
@@ -9,7 +9,7 @@ use ottla_wire::messages::{
 
 use crate::broker::member::Wanted;
 
-/// Who waits for an answer: a node, which start of it, and the number of its call.
+/// Identifies a request by the sending node, its incarnation and the call number.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     pub(super) node: i32,
@@ -37,7 +37,7 @@ pub(super) enum Reply {
     Fetched(Box<FetchResponse>),
     Bounds(Box<[ListOffsetsResponse; 2]>),
     Placed(Box<AssignReplicasToDirsResponse>),
-    /// The connection is gone.
+    /// The connection was closed.
     Broken,
 }
 
@@ -45,11 +45,11 @@ pub(super) enum Reply {
 pub(super) enum Parcel {
     Ask(Caller, Question),
     Answer(Caller, Reply),
-    /// The connection of a broker with this epoch has ended, and its listeners refuse.
+    /// The broker with this ID and epoch has disconnected, and its listeners refuse connections.
     Gone(i32, i64),
 }
 
-/// What a node does with the answer to its call.
+/// Determines how a node handles the response to a call.
 pub(super) enum Kind {
     Quorum { known_as: i32, correlation: Correlation },
     Register,
@@ -57,7 +57,7 @@ pub(super) enum Kind {
     Broker(Asker),
 }
 
-/// Which loop of a broker asks. A fetcher's requests have numbers, because it may give one up.
+/// The broker loop that sent a request. A fetcher's requests are numbered, because it may abandon one.
 #[derive(Clone, Copy)]
 pub(super) enum Asker {
     Fetcher(u64),
@@ -65,11 +65,11 @@ pub(super) enum Asker {
     Assigner,
 }
 
-/// A call that is not answered yet.
+/// An outgoing request that awaits its response.
 pub(super) struct Call {
     pub(super) kind: Kind,
     pub(super) to: i32,
-    /// In the world's ms.
+    /// In simulation ms.
     pub(super) deadline: i64,
 }
 
@@ -93,7 +93,6 @@ impl Question {
         }
     }
 
-    /// In ms, how long an answer is waited for.
     pub(super) fn patience(&self) -> i64 {
         match self {
             Self::Quorum(_) => 4_000,

@@ -1,4 +1,4 @@
-//! Partitions that move to other nodes (KIP-455), or back before they are there.
+//! Starts and cancels partition reassignments (KIP-455).
 
 use ottla_coordinators::placement::OFFSETS_TOPIC;
 use ottla_quorum::image::resource_type;
@@ -13,12 +13,13 @@ use super::topics::{GROWING, PARTITIONS, TOPIC};
 use super::world::World;
 
 impl World {
-    /// Asks for other replicas of a partition, or for those from before. Whoever stops nodes in order does
-    /// not do that meanwhile.
+    /// Reassigns a random partition, or cancels its reassignment. Skipped in runs that test undisturbed
+    /// rolling restarts.
     pub(super) fn reassign(&mut self) -> Result<(), Violation> {
         if self.is_calm {
             return Ok(());
         }
+
         let (name, partition_index) = match self.rng.one_in(4) {
             true => (OFFSETS_TOPIC, 0),
             false => (TOPIC, i32::try_from(self.rng.below(usize::try_from(PARTITIONS).unwrap())).unwrap()),
@@ -27,19 +28,21 @@ impl World {
         self.ask_for(name, partition_index, replicas)
     }
 
-    /// Lets a topic of one replica have more, and one that has them go back to one.
+    /// Adds replicas to the growing topic if it has only one, and otherwise shrinks it back to one.
     pub(super) fn grow(&mut self) -> Result<(), Violation> {
         let Some(state) = self.books.truth.partition(GROWING, 0).filter(|state| !state.is_reassigning())
         else {
             return Ok(());
         };
+
         let own = state.replicas.clone();
         let is_alone = state.replicas.len() == 1;
-        // The copy on a node that is away keeps the others waiting.
+        // Prefer a moment when a node is down, because a new replica on it keeps the reassignment pending.
         let is_time = is_alone && self.nodes.iter().any(|node| node.up.is_none());
         if !is_time && !self.rng.one_in(4) {
             return Ok(());
         }
+
         let replicas = if is_alone {
             let others = self.some_nodes().into_iter().filter(|id| !own.contains(id));
             own.iter().copied().chain(others).collect()
@@ -49,12 +52,13 @@ impl World {
         self.ask_for(GROWING, 0, Some(replicas))
     }
 
-    /// Asks for another minimum in sync of the same topic.
+    /// Changes `min.insync.replicas` of the growing topic.
     pub(super) fn change_minimum(&mut self) -> Result<(), Violation> {
-        // With a minimum of one nobody is missed.
+        // With a min ISR of 1, ignoring the adding replicas would make no difference.
         let Some(at) = self.active().filter(|_| self.settings.broken != Broken::MissAdding) else {
             return Ok(());
         };
+
         let value = if self.rng.one_in(2) { "1" } else { "2" };
         self.trace.note(self.now, &[18], || format!("{GROWING} is to have {value} in sync"));
         let config = AlterableConfig {
@@ -69,6 +73,7 @@ impl World {
             ..Default::default()
         };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
         let Some(up) = &self.nodes[at].up else { return Ok(()) };
         let handle = up.controller.handle().clone();
         let future = async move {
@@ -88,10 +93,12 @@ impl World {
         self.trace.note(self.now, &[16, partition_index.into()], || {
             format!("{name}-{partition_index} is to have the replicas {replicas:?}")
         });
+
         let partition = ReassignablePartition { partition_index, replicas, ..Default::default() };
         let topic =
             ReassignableTopic { name: name.into(), partitions: vec![partition], ..Default::default() };
         let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
+
         let Some(up) = &self.nodes[at].up else { return Ok(()) };
         let handle = up.controller.handle().clone();
         self.unplanned();
@@ -102,7 +109,7 @@ impl World {
         self.ask_controller(at, Box::pin(future))
     }
 
-    /// Two or more of them in any order, mostly three.
+    /// Picks at least two nodes, usually three, in random order.
     fn some_nodes(&mut self) -> Vec<i32> {
         let mut left: Vec<i32> = self.nodes.iter().map(|node| node.id).collect();
         let count = if self.rng.one_in(3) { 2 + self.rng.below(left.len() - 1) } else { 3 };

@@ -41,12 +41,14 @@ impl Senders {
         states: Arc<Coordinator<ShareState>>,
     ) -> Self {
         static METRICS: LazyLock<Arc<Metrics>> = LazyLock::new(Arc::default);
+
         let mailbox = Mailbox::default();
         let (images, changes) = watch::channel(Arc::clone(image));
         let verifier =
             Verifier::new(mailbox.clone(), changes.clone(), &config.producers, Arc::clone(&METRICS));
         // The simulation creates the state topic itself.
         let controller = ControllerChannel::new(ControllerHandle::detached(), "none".into(), REQUEST_TIMEOUT);
+
         Self {
             markers: Markers::new(mailbox.clone(), changes.clone(), id),
             marker_fence: Arc::default(),

@@ -1,30 +1,29 @@
-//! The topics of a world.
+//! The topics of a simulated cluster.
 
 use ottla_coordinators::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_wire::Uuid;
 
 use super::{Broken, Further, Settings};
 
-/// What clients write to and groups commit for.
+/// The main topic, for which clients produce records and commit offsets.
 pub(super) const TOPIC: &str = "t";
 pub(super) const PARTITIONS: i32 = 3;
-/// Begins with one replica and gets more, again and again.
+/// A topic that repeatedly grows from one replica to several.
 pub(super) const GROWING: &str = "growing";
-/// Is compacted, and led by whoever is there when nobody in sync is: nothing is promised of its records.
+/// A compacted topic with unclean leader election, and therefore without a durability guarantee.
 pub(super) const KEYED: &str = "keyed";
-/// What transactions write to.
+/// The topic that transactions write to.
 pub(super) const ATOMIC: &str = "atomic";
 pub(super) const ATOMIC_PARTITIONS: i32 = 2;
-/// Is part of some transactions, and was deleted before they end.
+/// A nonexistent topic that some transactions add, to model a topic deleted before they end.
 pub(super) const DELETED: &str = "deleted";
 
-/// Each byte of the ids of these topics.
+/// A topic ID is one of these bytes, repeated 16 times.
 const TOPIC_ID: u8 = 7;
 const ATOMIC_ID: u8 = 11;
 
-/// Where records are too old after a while.
 const RETENTION: &[(&str, &str)] = &[("retention.ms", "20000")];
-/// As brokers make it, except that no cleaner touches it: its records are compared.
+/// Compacted like the real offsets topic, but never cleaned, so that its batches can be compared.
 const OFFSETS: &[(&str, &str)] = &[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "1")];
 const COMPACTED: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
@@ -33,7 +32,7 @@ const COMPACTED: &[(&str, &str)] = &[
     ("unclean.leader.election.enable", "true"),
 ];
 const KEPT: &[(&str, &str)] = &[("retention.ms", "-1")];
-/// Markers go while a follower is still away.
+/// Removes transaction markers so quickly that a follower can miss them while it is down.
 const HASTY: &[(&str, &str)] = &[
     ("cleanup.policy", "compact"),
     ("min.cleanable.dirty.ratio", "0"),
@@ -41,7 +40,7 @@ const HASTY: &[(&str, &str)] = &[
     ("delete.retention.ms", "100"),
 ];
 
-/// A topic that is to be.
+/// A topic to create.
 #[derive(Clone, Copy)]
 pub(super) struct Wanted {
     pub(super) name: &'static str,
@@ -51,7 +50,7 @@ pub(super) struct Wanted {
     pub(super) id: [u8; 16],
 }
 
-/// Those that the world has.
+/// The topics that a run with these settings needs.
 pub(super) fn wanted(settings: &Settings) -> Vec<Wanted> {
     let retention = if settings.retains { RETENTION } else { &[] };
     let topic = |name, partitions, replicas, configs, id| Wanted {
@@ -61,6 +60,7 @@ pub(super) fn wanted(settings: &Settings) -> Vec<Wanted> {
         configs,
         id: [id; 16],
     };
+
     let mut wanted =
         vec![topic(TOPIC, PARTITIONS, 3, retention, TOPIC_ID), topic(OFFSETS_TOPIC, 1, 3, OFFSETS, 8)];
     match settings.further {
@@ -78,7 +78,9 @@ pub(super) fn wanted(settings: &Settings) -> Vec<Wanted> {
         Further::Growing => wanted.push(topic(GROWING, 1, 1, &[], 9)),
         Further::Compacted => wanted.push(topic(KEYED, 1, 2, COMPACTED, 10)),
     }
-    // Only in half of those worlds, because it often has no leader, and makes the points partial then.
+
+    // Only half of the backup runs have this topic. It often has no leader, which makes restore points
+    // partial.
     if settings.broken == Broken::NothingWithBackup && settings.patient {
         wanted.push(topic(KEYED, 1, 2, COMPACTED, 10));
     }
@@ -88,7 +90,7 @@ pub(super) fn wanted(settings: &Settings) -> Vec<Wanted> {
     wanted
 }
 
-/// The partitions of `t` or of `atomic`, by the topic's id.
+/// The partitions of `t` or `atomic`, as topic ID and index.
 pub(super) fn partitions_of(topic: &str) -> impl Iterator<Item = (Uuid, i32)> + use<> {
     let (id, count) = if topic == TOPIC { (TOPIC_ID, PARTITIONS) } else { (ATOMIC_ID, ATOMIC_PARTITIONS) };
     (0..count).map(move |partition| (Uuid::from_bytes([id; 16]), partition))

@@ -1,4 +1,4 @@
-//! The nodes and the network between them, one event after the other.
+//! The event loop of the simulation, which owns the nodes and the network between them.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
@@ -20,21 +20,20 @@ use crate::broker::member::{Beat, BrokerState};
 use crate::partition::count_names;
 use crate::replication::answers;
 
-/// Between heartbeats, in ms.
 const BEAT_MS: i64 = 500;
 /// The longest time that a broker delays its shutdown.
 const SHUTDOWN_TIMEOUT_MS: i64 = 20_000;
-/// For how long everything may take to come together when the faults are over, in ms.
+/// The time that the cluster has to converge after the faults end.
 const HEALED_MS: i64 = 90_000;
 /// The default of `unclean.leader.election.interval.ms`. Only that periodic check elects a replica on a new
 /// disk whose broker reports the directory after it is unfenced.
 const UNCLEAN_ELECTION_MS: i64 = 300_000;
-/// For how long whoever runs a node looks on while another run has its place, in ms: one with the disk that
-/// was replaced.
+/// How long the administrator waits before restarting a broker whose registration was taken by another
+/// incarnation, which still had the replaced disk.
 const REMOVED_MS: i64 = 10_000;
-/// Far more than there are in any run.
+/// Detects livelocks: far more events than any normal run has.
 const MAX_EVENTS: u64 = 400_000;
-/// The network while there are faults, and in worlds without any.
+/// The network conditions while faults are injected.
 const ROUGH: Weather = Weather { lost: 200, doubled: 60, slow: 60, slow_ms: 800, delay_ms: 8 };
 
 pub(super) struct World {
@@ -48,13 +47,13 @@ pub(super) struct World {
     pub(super) client: Client,
     pub(super) trace: Trace,
     pub(super) faulty: bool,
-    /// Nothing unplanned happens at first.
+    /// Whether the run starts with a long fault-free period.
     pub(super) is_calm: bool,
     pub(super) next_fault: i64,
     pub(super) last_fault: i64,
 }
 
-/// An answer, for whom it is, and for whom a vote was asked.
+/// A response with its recipient and, for a Vote request, the epoch and the candidate.
 type Answered = (Caller, Option<(i32, ReplicaKey)>, Reply);
 
 pub(super) fn below(rng: &mut Rng, bound: usize) -> i64 {
@@ -87,6 +86,7 @@ impl World {
         };
         let cleans_markers = further == Further::Transactions && rng.one_in(2);
         let is_upgraded = broken == Broken::NothingWhileCoordinatorMoves || !seed.is_multiple_of(3);
+
         let settings = Settings {
             voters: 3,
             durable,
@@ -99,6 +99,7 @@ impl World {
             transaction_version: if is_upgraded { 2 } else { 0 },
             broken,
         };
+
         count_names(true);
         let mut world = Self {
             nodes: (1..=nodes).map(|id| Node::new(id, &settings)).collect(),
@@ -115,6 +116,7 @@ impl World {
             last_fault: 0,
             rng,
         };
+
         for at in 0..world.nodes.len() {
             let drift = if world.rng.one_in(3) { below(&mut world.rng, 41) - 20 } else { 0 };
             let wall_off = below(&mut world.rng, 20_000) - 10_000;
@@ -129,6 +131,7 @@ impl World {
         clock::set(None);
         count_names(false);
         outcome?;
+
         let (lost, doubled) = self.network.lost_and_doubled();
         let counters = Counters { schedules: 1, lost, doubled, ..self.books.counters };
         Ok((counters, self.trace.digest()))
@@ -139,6 +142,7 @@ impl World {
         while !faults_end(self) {
             self.step()?;
         }
+
         self.heal();
         let healed = self.now + HEALED_MS;
         let mut until = healed;
@@ -146,6 +150,7 @@ impl World {
             for _ in 0..20 {
                 self.step()?;
             }
+
             if self.now >= healed && self.books.truth.partition(KEYED, 0).is_some_and(|it| it.leader < 0) {
                 until = healed + UNCLEAN_ELECTION_MS;
             }
@@ -162,7 +167,7 @@ impl World {
         }
     }
 
-    /// The one thing that is due first.
+    /// Processes the next event.
     fn step(&mut self) -> Result<(), Violation> {
         let mut next = self.network.next_at().min(self.client.next_at);
         if self.faulty {
@@ -172,10 +177,12 @@ impl World {
         self.now = next.max(self.now);
         self.books.counters.events += 1;
         ensure(self.books.counters.events < MAX_EVENTS, || format!("time stands still at {}", self.now))?;
+
         if let Some((to, parcel)) = self.network.take(self.now) {
             self.deliver(to, parcel)?;
             return if self.client.actors.have_begun() { self.let_actors_go_on() } else { Ok(()) };
         }
+
         if let Some(at) = self.nodes.iter().position(|node| node.next_at() <= self.now) {
             self.trace.note(self.now, &[1, self.nodes[at].id.into()], || format!("node {} wakes", at + 1));
             let node = &mut self.nodes[at];
@@ -194,6 +201,7 @@ impl World {
             }
             return self.touch(at);
         }
+
         if self.now >= self.client.next_at {
             return self.client();
         }
@@ -209,20 +217,23 @@ impl World {
         let node = &mut self.nodes[at];
         let id = node.id;
         self.books.started(id);
+
         if let Err(error) = node.start(&settings, now) {
             ensure(node.is_ailing(), || format!("node {id} does not start: {error}"))?;
             node.up_at = now + 500;
             return Ok(());
         }
+
         self.trace.note(now, &[2, id.into()], || format!("node {id} starts"));
         self.touch(at)
     }
 
-    /// Lets a node do what it has to, sends what it has to say, and looks at it.
+    /// Runs a node's pending work, sends its messages, and checks the invariants.
     pub(super) fn touch(&mut self, at: usize) -> Result<(), Violation> {
         self.nodes[at].set_clock(self.now);
         self.expire(at);
         let Some(up) = &mut self.nodes[at].up else { return Ok(()) };
+
         let mut replies = poll(&mut up.served);
         let stepped = up.controller.step();
         replies.extend(poll(&mut up.served));
@@ -232,12 +243,14 @@ impl World {
             self.kill(at, false, 500);
             return Ok(());
         }
+
         self.send_requests_of_the_quorum(at);
         if self.settings.broken == Broken::NothingWithSlowDisks {
             self.watch_disks(at)?;
         }
         self.join(at)?;
         self.serve(at, &mut replies)?;
+
         for (caller, vote, reply) in replies {
             if let (Some((epoch, candidate)), Reply::Quorum(response)) = (vote, &reply)
                 && grants(response)
@@ -246,8 +259,10 @@ impl World {
             }
             self.answer(at, caller, reply);
         }
+
         self.hear_back(at)?;
         self.check(at)?;
+
         let node = &mut self.nodes[at];
         if let Some(up) = &node.up {
             let by_calls = up.calls.values().map(|call| call.deadline).min().unwrap_or(i64::MAX);
@@ -266,7 +281,7 @@ impl World {
         }
     }
 
-    /// The node's membership: registration, heartbeats, the start and the end of its broker.
+    /// Runs the broker lifecycle: registration, heartbeats, startup and shutdown.
     fn join(&mut self, at: usize) -> Result<(), Violation> {
         let mono = clock::monotonic_ms();
         let node = &mut self.nodes[at];
@@ -274,6 +289,7 @@ impl World {
         let ailing = node.is_ailing();
         let directories = node.log_directories();
         let Some(up) = &mut node.up else { return Ok(()) };
+
         let image = up.controller.handle().image();
         if up.member.registers_again(image.broker(id).map(|broker| &**broker)) {
             up.beat_at = mono;
@@ -282,6 +298,7 @@ impl World {
         if let Some(broker) = up.broker.as_mut().filter(|_| epoch >= 0) {
             broker.epoch = epoch;
         }
+
         if up.broker.is_none() && epoch >= 0 && image.offset() >= epoch && !up.wanted.stop {
             match Broker::load(&up.config, directories, image, epoch, self.settings.broken) {
                 Ok(broker) => {
@@ -298,6 +315,7 @@ impl World {
             up.beat_at = mono;
             return self.check_places(at);
         }
+
         if up.member.standing() == BrokerState::MayStop {
             return self.leave(at);
         }
@@ -307,6 +325,7 @@ impl World {
             self.kill(at, false, 100);
             return Ok(());
         }
+
         if up.beating || up.beat_at > mono {
             return Ok(());
         }
@@ -315,6 +334,7 @@ impl World {
             up.beat_at = mono + if is_over { REMOVED_MS } else { 100 };
             return Ok(());
         };
+
         up.beating = true;
         up.wanted.insists = up.wanted.stop && up.insists_from <= self.now;
         let (kind, question) = if epoch < 0 {
@@ -328,14 +348,14 @@ impl World {
         Ok(())
     }
 
-    /// A node's broker is told to stop.
+    /// Starts a controlled shutdown of the node's broker.
     pub(super) fn tell_to_stop(&mut self, at: usize) {
         let patience = if self.settings.patient { SHUTDOWN_TIMEOUT_MS } else { 0 };
         let Some(up) = self.nodes[at].up.as_mut().filter(|up| !up.wanted.stop) else { return };
         (up.wanted.stop, up.beat_at, up.insists_from) = (true, 0, self.now + patience);
     }
 
-    /// The end of a planned stop.
+    /// Completes a controlled shutdown.
     fn leave(&mut self, at: usize) -> Result<(), Violation> {
         let now = self.now;
         let id = self.nodes[at].id;
@@ -346,27 +366,31 @@ impl World {
         if !known && now - since < 1_000 {
             return Ok(());
         }
+
         if let Some(broker) = &up.broker {
             broker.partitions.close(broker.epoch, 1, clock::now());
         }
         let resigned = up.controller.resign();
         self.send_requests_of_the_quorum(at);
+
         let down = 100 + below(&mut self.rng, 3_000);
         let node = &mut self.nodes[at];
         let ailing = node.is_ailing();
         let Some(up) = node.up.take() else { return Ok(()) };
         let closed = resigned.and_then(|()| up.controller.close());
         (node.up_at, node.due) = (now + down, i64::MAX);
+
         self.books.counters.stops += 1;
         self.trace.note(now, &[3, id.into()], || format!("node {id} has stopped"));
         ensure(ailing || closed.is_ok(), || format!("node {id} does not close: {closed:?}"))
     }
 
-    /// The node's broker.
+    /// Runs the node's broker, sends its requests, and collects its responses.
     fn serve(&mut self, at: usize, replies: &mut Vec<Answered>) -> Result<(), Violation> {
         let is_late = self.rng.one_in(4) || self.settings.broken == Broken::ForgetEpoch;
         let late = if self.faulty && is_late { 3_000 } else { 15 };
         let slow = (below(&mut self.rng, 30), 1 + below(&mut self.rng, 15), below(&mut self.rng, late));
+
         let node = &mut self.nodes[at];
         let id = node.id;
         let ailing = node.is_ailing();
@@ -374,9 +398,11 @@ impl World {
         let newest = up.controller.handle().image();
         let leader = up.controller.handle().leader().borrow().id;
         let Some(broker) = &mut up.broker else { return Ok(()) };
+
         let before = broker.image.offset();
         let out = broker.turn(&newest, slow);
         broker.fetch_violation.take().map_or(Ok(()), |it| Err(format!("node {id}: {it}")))?;
+
         if let Some(failed) = broker.failed_directories() {
             ensure(ailing, || format!("node {id} fences a directory"))?;
             broker.partitions.directories_failed();
@@ -388,12 +414,14 @@ impl World {
                 return Ok(());
             }
         }
+
         self.books.counters.truncations += std::mem::take(&mut broker.engine.truncations);
         self.books.counters.cleaned_cuts += u64::from(broker.was_cut_below_clean());
         let leaving = |it: &ottla_quorum::image::BrokerImage| it.in_controlled_shutdown && !it.fenced;
         if broker.image.offset() != before && broker.image.cluster.brokers.values().any(|it| leaving(it)) {
             up.beat_at = 0;
         }
+
         replies.extend(out.replies.into_iter().map(|(caller, reply)| (caller, None, reply)));
         for (to, asker, question) in out.questions {
             match to.or(leader) {
@@ -421,7 +449,6 @@ impl World {
         Ok(())
     }
 
-    /// Sends a question.
     fn ask(&mut self, at: usize, to: i32, kind: Kind, question: Question) {
         let node = &mut self.nodes[at];
         let from = node.id;
@@ -430,6 +457,7 @@ impl World {
         up.next_call += 1;
         let caller = Caller { node: from, life, call: up.next_call };
         up.calls.insert(up.next_call, Call { kind, to, deadline: self.now + question.patience() });
+
         let parcel = Parcel::Ask(caller, question);
         if from == to {
             self.network.post(self.now + 1, to, parcel);
@@ -457,6 +485,7 @@ impl World {
             self.network.post(node.paused_until, to, parcel);
             return Ok(());
         }
+
         node.set_clock(self.now);
         match parcel {
             Parcel::Ask(caller, question) => {
@@ -530,6 +559,7 @@ impl World {
                     return self.answer(at, caller, Reply::Bounds(Box::new(bounds)));
                 }
             };
+
         up.served.push(Served { caller, vote, future });
     }
 
@@ -539,6 +569,7 @@ impl World {
         let mono = Millis(clock::monotonic_ms());
         let gone = || PeerError("gone".into());
         let reply = Some(reply).filter(|reply| !matches!(reply, Reply::Broken));
+
         match kind {
             Kind::Quorum { known_as: from, correlation } => up.controller.answered(match reply {
                 Some(Reply::Quorum(response)) => Inbound::Response { from, correlation, response: *response },
@@ -567,6 +598,7 @@ impl World {
                         self.books.truth.offset(),
                     );
                 }
+
                 let others = up.member.others_serve(&up.controller.handle().image());
                 up.member.beaten(answer, Beat { wanted: &wanted, sent: mono, others }, mono);
                 up.beating = false;
@@ -582,7 +614,7 @@ impl World {
         }
     }
 
-    /// Gives up waiting.
+    /// Fails the node's calls that have timed out.
     fn expire(&mut self, at: usize) {
         let Some(up) = &self.nodes[at].up else { return };
         let over = up.calls.iter().filter(|(_, call)| call.deadline <= self.now).map(|(call, _)| *call);
@@ -591,7 +623,8 @@ impl World {
         }
     }
 
-    /// Of each partition that is hosted there is one whole log, where it is said to lie.
+    /// Checks that each hosted partition has exactly one complete log, in the directory that the broker
+    /// reports.
     fn check_places(&self, at: usize) -> Result<(), Violation> {
         let node = &self.nodes[at];
         let Some(broker) = node.up.as_ref().and_then(|up| up.broker.as_ref()) else { return Ok(()) };
@@ -601,6 +634,7 @@ impl World {
             if !node.works(&directory) {
                 continue;
             }
+
             let places = node.disks_with(&name.to_string());
             let is_right = places.iter().map(|at| &*node.disks[*at].path).eq([directory.path()]);
             ensure(is_right, || {
@@ -622,6 +656,7 @@ impl World {
         if let Some(before) = before.filter(|before| before.offset() < books.truth.offset()) {
             print_changes(&before, &books.truth);
         }
+
         let node = &self.nodes[at];
         if let Some(broker) = node.up.as_ref().and_then(|up| up.broker.as_ref()) {
             let all = broker.partitions.all().into_iter();
@@ -639,7 +674,7 @@ impl Node {
     }
 }
 
-/// Partitions that are otherwise in newer metadata.
+/// Prints the partitions that differ between two images.
 fn print_changes(old: &MetadataImage, new: &MetadataImage) {
     for topic in new.topics.iter() {
         for (index, state) in &topic.partitions {
@@ -650,7 +685,7 @@ fn print_changes(old: &MetadataImage, new: &MetadataImage) {
     }
 }
 
-/// What has come to its end.
+/// Removes the completed requests, and returns their responses.
 fn poll(served: &mut Vec<Served>) -> Vec<Answered> {
     let mut done = Vec::new();
     let mut at = 0;

@@ -1,5 +1,5 @@
-//! Drives the shipped loops of a broker in the place of tokio: fetchers, ISR proposals, places, background
-//! tasks. It decides nothing. A loop gets its turn only when tokio would wake it.
+//! Drives a broker's production loops in place of tokio: fetchers, ISR proposals, directory assignments and
+//! background tasks. It has no logic of its own, and runs a loop only when tokio would wake it.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use crate::simulation::Broken;
 use crate::simulation::parcel::{Asker, Question, Reply};
 use crate::simulation::slow_disks::SlowDisks;
 
-/// For which broker a question is (`None`: for the active controller), who asks, and what.
+/// A request with its destination (`None` for the active controller) and the loop that sends it.
 pub(in crate::simulation) type Asked = (Option<i32>, Asker, Question);
 
-/// A partition that lies in another directory now, and where its log ended before and after.
+/// A partition that has moved to another directory, with its log end offset before and after the move.
 pub(in crate::simulation) struct Moved {
     pub(in crate::simulation) name: TopicPartition,
     pub(in crate::simulation) before: Offset,
@@ -44,32 +44,32 @@ pub(in crate::simulation) struct Engine {
 /// A fetcher's background work.
 #[derive(Default)]
 struct Jobs {
-    /// Each with the time at which it ends.
+    /// Running jobs, each with its completion time.
     running: Vec<(LogWork, Millis)>,
     finished: Vec<Positions>,
 }
 
-/// What a loop waits for.
+/// The event that a loop is waiting for.
 #[derive(Default)]
 enum Waits {
     #[default]
     Nothing,
-    /// A wake-up, or its deadline.
+    /// A wakeup, or the loop's deadline.
     Signal,
-    /// The answer to the fetch with this number, which it may give up.
+    /// The response to the fetch with this number. The fetcher may abandon it.
     Fetch(u64),
-    /// The answer to any other request.
+    /// The response to any other request.
     Answer(u64),
-    /// The blocking pool, until then.
+    /// Work on the blocking pool that finishes at the given time.
     Disk(LogWork, Millis),
-    /// It has stopped, but its background work has not.
+    /// The loop has stopped, but its background work is still running.
     Stopped,
 }
 
 struct RunningTask {
     steps: BackgroundTask,
     is_called: bool,
-    /// Its last job takes until then.
+    /// The time at which the task's latest job finishes.
     busy_until: Millis,
 }
 
@@ -100,18 +100,19 @@ impl Engine {
             fetches_during_slow_work: 0,
             disks: SlowDisks::default(),
         };
+
         engine.follow(&MetadataImage::default(), image);
         engine
     }
 
-    /// The partitions have taken over newer metadata.
+    /// Updates the loops after the replica manager has applied new metadata.
     pub(super) fn follow(&mut self, old: &MetadataImage, new: &MetadataImage) {
         let started = self.supervisor.apply(old, new);
         self.fetchers.extend(started.into_iter().map(|steps| (steps, Waits::Nothing, Jobs::default())));
         self.is_image_new = true;
     }
 
-    /// Lets the loops go on that talk to other nodes. `slow`, from 1 to 15, says how slow disks are.
+    /// Runs the loops that send requests to other nodes. `disk_latency` ranges from 1 to 15.
     pub(super) fn turn(&mut self, image: &MetadataImage, epoch: i64, slow: i64) -> Vec<Asked> {
         let now = clock::monotonic();
         let mut asked = Vec::new();
@@ -120,13 +121,15 @@ impl Engine {
                 jobs.finished.drain(..).for_each(|positions| steps.worked(positions, now));
                 waits = self.turn_fetcher(&mut steps, &mut jobs, epoch, slow, &mut asked);
             }
-            // Work that the blocking pool has begun outlives its fetcher.
+
+            // Work that has started on the blocking pool outlives its fetcher.
             if !steps.orders.stop.is_cancelled() || matches!(waits, Waits::Disk(..)) {
                 self.fetchers.push((steps, waits, jobs));
             } else if !jobs.running.is_empty() {
                 self.fetchers.push((steps, Waits::Stopped, jobs));
             }
         }
+
         asked.extend(self.propose(epoch, now));
         asked.extend(self.assign(image, epoch, now));
         asked
@@ -182,6 +185,7 @@ impl Engine {
             }
             Output::Wait => return Waits::Signal,
         };
+
         self.requests += 1;
         self.fetches_during_slow_work += u64::from(!jobs.running.is_empty());
         asked.push((Some(steps.leader), Asker::Fetcher(number), question));
@@ -196,6 +200,7 @@ impl Engine {
                 if is_woken(self.partitions.context().proposals.submitted(), steps.next_deadline(), now) => {}
             _ => return None,
         }
+
         *waits = Waits::Signal;
         let request = steps.turn(epoch, now)?;
         *waits = Waits::Answer(0);
@@ -211,13 +216,14 @@ impl Engine {
                 if self.is_image_new || is_woken(self.partitions.places_changed(), None, now) => {}
             _ => return None,
         }
+
         (*waits, self.is_image_new) = (Waits::Signal, false);
         let request = steps.turn(&self.partitions, image, epoch)?;
         *waits = Waits::Answer(0);
         Some((None, Asker::Assigner, Question::Places(Box::new(request))))
     }
 
-    /// Hands a reply to the loop that asked; `None` where none came.
+    /// Passes a response to the loop that sent the request. `None` means that the request failed.
     pub(in crate::simulation) fn answered(&mut self, asker: Asker, reply: Option<Reply>) {
         let now = clock::monotonic();
         let gone = PeerError("gone".into());
@@ -247,15 +253,15 @@ impl Engine {
         }
     }
 
-    /// Notes which background tasks were called.
+    /// Records which background tasks have been woken.
     pub(super) fn hear_calls(&mut self) {
         for task in &mut self.background_tasks {
             task.is_called |= task.steps.called().now_or_never().is_some();
         }
     }
 
-    /// Does the background tasks that are due; each job takes so many ms. This is an event of its own: the
-    /// books must have seen a record committed before retention deletes it.
+    /// Runs the background tasks that are due. Each job takes `duration_ms`. This is a separate event,
+    /// because the checker must see a record as committed before retention deletes it.
     pub(in crate::simulation) fn run_background_tasks(&mut self, takes: i64) -> Vec<Moved> {
         let now = clock::monotonic();
         if self.disks.thaws_at() > now {
@@ -264,6 +270,7 @@ impl Engine {
 
         let moving = self.partitions.future_replicas().into_iter();
         let moving: Vec<_> = moving.map(|it| (it.partition.log_end_offset(), it)).collect();
+
         for task in self.background_tasks.iter_mut().filter(|task| task.due().is_some_and(|due| due <= now)) {
             task.is_called = false;
             if let Some(job) = task.steps.turn(now) {
@@ -277,6 +284,7 @@ impl Engine {
                 task.steps.name
             );
         }
+
         let moved =
             moving.into_iter().filter(|(_, it)| Arc::ptr_eq(&it.partition.directory(), &it.directory));
         let moved = moved.map(|(before, it)| Moved {
@@ -287,7 +295,7 @@ impl Engine {
         moved.collect()
     }
 
-    /// When a loop goes on by itself, in monotonic ms.
+    /// The earliest deadline of any loop, in monotonic ms.
     pub(super) fn next_deadline(&self) -> i64 {
         let of = |waits: &Waits, deadline| match waits {
             Waits::Nothing => Some(Millis(0)),
@@ -295,6 +303,7 @@ impl Engine {
             Waits::Answer(_) | Waits::Stopped => None,
             Waits::Disk(_, until) => Some(*until),
         };
+
         let proposer = &self.proposer;
         let assigner = &self.assigner;
         let fetchers = self.fetchers.iter().map(|(steps, waits, _)| of(waits, steps.next_deadline()));

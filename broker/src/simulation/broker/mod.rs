@@ -1,4 +1,5 @@
-//! A node's broker, once it is registered: partitions, groups, and an `engine` that drives its loops.
+//! The broker role of a registered node: its partitions, its coordinators, and an `engine` that drives its
+//! loops.
 
 mod engine;
 
@@ -36,7 +37,7 @@ use crate::partition::{
 use crate::replication::answers::ServedFetch;
 use crate::simulation::coordinator::SimulatedCoordinator;
 
-/// Bytes that a move copies at a time.
+/// The number of bytes that a move between directories copies at a time.
 const PIECE: usize = 1_500;
 
 pub(super) struct Broker {
@@ -53,12 +54,12 @@ pub(super) struct Broker {
     parked: Vec<Parked>,
     /// A change or a wakeup that a fetch has missed.
     pub(super) fetch_violation: Option<String>,
-    /// All in the node's monotonic ms.
+    /// When to apply new metadata. All `_at` fields are in the node's monotonic ms.
     pub(super) apply_at: Option<i64>,
     work_at: Option<i64>,
     cleaner: Arc<LogCleaner>,
     clean_at: i64,
-    /// Where the compacted log ended, and up to where it was clean.
+    /// The compacted log's end offset and cleaner checkpoint at the last check.
     seen_clean: (Offset, Option<Offset>),
     groups_at: i64,
     known_offline: usize,
@@ -72,7 +73,7 @@ struct Parked {
     waiter: Arc<Waiter>,
 }
 
-/// What a broker wants to have sent.
+/// The messages that a broker has to send.
 pub(super) struct Out {
     pub(super) questions: Vec<Asked>,
     pub(super) replies: Vec<(Caller, Reply)>,
@@ -94,6 +95,7 @@ impl Broker {
         let context = BrokerContext::new(id, max_lag_ms, Arc::clone(&image.cluster))
             .with_background(move |work| queue.lock().push(work))
             .in_one_thread(PIECE);
+
         let known_offline = directories.iter().filter(|directory| directory.is_offline()).count();
         let now = clock::now();
         let partitions =
@@ -101,6 +103,7 @@ impl Broker {
         for directory in partitions.directories().iter().filter(|directory| !directory.is_offline()) {
             CleanShutdown::remove(&**directory.disk(), directory.path())?;
         }
+
         let mono = clock::monotonic_ms();
         let cleaner = LogCleaner::new(Arc::clone(&partitions), config.cleaner.clone());
         let groups = ShardConfig::of(config);
@@ -110,6 +113,7 @@ impl Broker {
             TransactionsConfig { timeouts_interval_ms: 1_000, ..TransactionsConfig::of(config) };
         let share_states = SimulatedCoordinator::new(id, share, groups.runtime);
         let states = Arc::clone(&share_states.coordinator);
+
         let mut broker = Self {
             senders: Senders::new(config, &image, epoch.cast_unsigned(), states),
             engine: Engine::start(config, &partitions, &image, broken),
@@ -132,13 +136,14 @@ impl Broker {
             known_offline,
             loaded: Vec::new(),
         };
+
         broker.groups.apply(&image, &broker.partitions);
         broker.transactions.apply(&image, &broker.partitions);
         broker.share_states.apply(&image, &broker.partitions);
         Ok(broker)
     }
 
-    /// Those of its directories that have failed, where there are more of them than before.
+    /// Returns all offline directories if another one has failed since the last call.
     pub(super) fn failed_directories(&mut self) -> Option<Vec<Arc<LogDirectory>>> {
         let all = self.partitions.directories().iter();
         let failed: Vec<_> = all.filter(|directory| directory.is_offline()).cloned().collect();
@@ -146,7 +151,7 @@ impl Broker {
         is_more.then_some(failed)
     }
 
-    /// Lets a replica go to another directory, or stay where it is. Whether that ended a move.
+    /// Moves a replica to `path`, which may be its current directory. Returns whether that canceled a move.
     pub(super) fn move_to(&mut self, name: &TopicPartition, path: &Path) -> Result<bool, MoveError> {
         let path = path.display().to_string();
         let goes_elsewhere =
@@ -156,18 +161,19 @@ impl Broker {
         Ok(ends)
     }
 
-    /// Cleans what is to be compacted, now and then. Returns whether a log was cleaned.
+    /// Runs the log cleaner if it is due. Returns whether a log was cleaned.
     pub(super) fn clean(&mut self) -> bool {
         let mono = clock::monotonic_ms();
         if self.clean_at.max(self.engine.disks.thaws_at().0) > mono {
             return false;
         }
+
         self.clean_at = mono + 2_000;
         let buffers = Buffers { dedupe_bytes: 4_000, io_bytes: 1_000, ..Buffers::default() };
         self.cleaner.clean_filthiest(0, &buffers)
     }
 
-    /// Whether the compacted log was cut below what was clean since the last look.
+    /// Whether the compacted log was truncated below the cleaner checkpoint since the last call.
     pub(super) fn was_cut_below_clean(&mut self) -> bool {
         let Some(partition) = self.partitions.find(KEYED, 0) else { return false };
         let end = partition.log_end_offset();
@@ -176,8 +182,8 @@ impl Broker {
         end < end_before && clean < clean_before
     }
 
-    /// Puts newer metadata into effect. The tasks of groups hear of it later, and do nothing by themselves
-    /// until then.
+    /// Applies new metadata. The coordinators receive it after a delay, and their timers do not run until
+    /// then.
     fn apply(&mut self, new: Arc<MetadataImage>, late: i64) {
         self.partitions.apply(&self.image, &new, clock::now());
         self.engine.follow(&self.image, &new);
@@ -194,7 +200,8 @@ impl Broker {
         Some(state.leader_epoch)
     }
 
-    /// Does what is due.
+    /// Runs all work that is due. `delays` are for applying metadata, disk work and notifying the
+    /// coordinators.
     pub(super) fn turn(&mut self, newest: &Arc<MetadataImage>, slow: (i64, i64, i64)) -> Out {
         let mono = clock::monotonic_ms();
         if newest.offset() > self.image.offset() && self.apply_at.is_none() {
@@ -204,11 +211,13 @@ impl Broker {
             self.apply_at = None;
             self.apply(Arc::clone(newest), slow.2);
         }
+
         if self.partitions.space_returned().now_or_never().is_some() {
             self.partitions.create_missing(&self.image, clock::now());
             self.engine.follow(&MetadataImage::default(), &self.image);
             self.groups_at = mono;
         }
+
         let questions = self.engine.turn(&self.image, self.epoch, slow.1);
         if self.work_at.is_some_and(|at| at <= mono) {
             self.work_at = None;
@@ -218,9 +227,10 @@ impl Broker {
         if self.work_at.is_none() && !self.work.lock().is_empty() {
             self.work_at = Some(self.engine.disks.delay(Millis(mono + slow.1)).0);
         }
+
         if self.groups_at <= mono {
             self.groups_at = i64::MAX;
-            // A task may still get a turn between the change of its partition and the news of it.
+            // A coordinator task may still run after its partition has changed, but before it is notified.
             self.loaded.extend(self.groups.turn());
             self.groups.apply(&self.image, &self.partitions);
             self.transactions.apply(&self.image, &self.partitions);
@@ -231,11 +241,12 @@ impl Broker {
             self.transactions.turn();
             self.share_states.turn();
         }
+
         self.engine.hear_calls();
         Out { questions, replies: self.answer_parked(mono) }
     }
 
-    /// When [`Broker::turn`] has something to do by itself.
+    /// The time at which `run_due` next has work.
     pub(super) fn next_deadline(&self) -> i64 {
         let mut due = self.engine.next_deadline();
         if self.groups_at == i64::MAX {
@@ -246,7 +257,7 @@ impl Broker {
         self.parked.iter().map(|parked| parked.until).fold(due, i64::min)
     }
 
-    /// A follower's fetch: the answer, unless it waits here.
+    /// Handles a follower's fetch. Returns `None` if the fetch is parked to wait for records.
     pub(super) fn serve(&mut self, caller: Caller, request: FetchRequest) -> Option<Reply> {
         let until = clock::monotonic_ms() + i64::from(request.max_wait_ms);
         match ServedFetch::begin(|key| self.find(key), &self.sessions, request, self.partitions.context()) {
@@ -259,16 +270,18 @@ impl Broker {
         if let Some(missed) = asked.missed_change(|key| self.find(key)) {
             self.fetch_violation = Some(missed);
         }
+
         let reading = asked.read();
         if asked.pending.is_complete(&reading) || until <= clock::monotonic_ms() {
             return Some(fetched(asked.finish(&self.sessions, reading)));
         }
+
         let (waiter, _) = asked.pending.watch(&reading);
         self.parked.push(Parked { caller, asked, until, waiter });
         None
     }
 
-    /// Reads again for the fetches that their partitions have woken, or whose time is over.
+    /// Retries the parked fetches that were woken or have timed out.
     fn answer_parked(&mut self, mono: i64) -> Vec<(Caller, Reply)> {
         let mut replies = Vec::new();
         for mut it in std::mem::take(&mut self.parked) {
@@ -277,6 +290,7 @@ impl Broker {
                 self.parked.push(it);
                 continue;
             }
+
             it.asked.pending.refresh(|key| self.find(key));
             if !is_woken && it.asked.read().bytes > 0 && !it.asked.is_abandoned() {
                 self.fetch_violation = Some("a fetch with records to read was not woken".to_owned());

@@ -24,8 +24,8 @@ use crate::replication::answers::content;
 pub(super) type Violation = String;
 
 /// Returns a violation unless `condition` is true.
-pub(super) fn ensure(holds: bool, otherwise: impl FnOnce() -> Violation) -> Result<(), Violation> {
-    if holds { Ok(()) } else { Err(otherwise()) }
+pub(super) fn ensure(condition: bool, describe: impl FnOnce() -> Violation) -> Result<(), Violation> {
+    if condition { Ok(()) } else { Err(describe()) }
 }
 
 pub(super) type PartitionId = (Str, i32);
@@ -110,8 +110,8 @@ fn digest(batch: &[u8]) -> u64 {
 
 impl Books {
     pub(super) fn new(settings: &Settings) -> Self {
-        let Settings { durable, retains, cleans_markers, .. } = *settings;
-        Self { durable, retains, cleans_markers, ..Self::default() }
+        let Settings { durable, retains: has_retention, cleans_markers, .. } = *settings;
+        Self { durable, retains: has_retention, cleans_markers, ..Self::default() }
     }
 
     /// Checks that a voter grants at most one vote per epoch.
@@ -158,9 +158,11 @@ impl Books {
             for (index, state) in &topic.partitions {
                 let id = (topic.name.clone(), *index);
                 let before = self.truth.partition(&topic.name, *index);
-                let led = state.leader < 0
+                let is_unfenced = state.leader < 0
                     || image.cluster.brokers.get(&state.leader).is_some_and(|broker| !broker.fenced);
-                ensure(led, || format!("{}-{index} is led by {}, who is fenced", topic.name, state.leader))?;
+                ensure(is_unfenced, || {
+                    format!("{}-{index} is led by {}, who is fenced", topic.name, state.leader)
+                })?;
 
                 if let Some(before) = before {
                     self.counters.shrinks += u64::from(state.isr.len() < before.isr.len());
@@ -182,7 +184,7 @@ impl Books {
                 }
 
                 let min = state.replicas.len().min(2);
-                if let Some(plan) = self.plan.as_ref().filter(|plan| plan.calm) {
+                if let Some(plan) = self.plan.as_ref().filter(|stop| stop.calm) {
                     ensure(state.isr.len() >= min, || {
                         format!("{id:?} is under its minimum while only {} is away", plan.node)
                     })?;
@@ -203,9 +205,9 @@ impl Books {
     }
 
     fn count_voids(&mut self) {
-        for (id, part) in &mut self.parts {
-            if !part.is_void && part.intact.is_empty() {
-                part.is_void = true;
+        for (id, history) in &mut self.parts {
+            if !history.is_void && history.intact.is_empty() {
+                history.is_void = true;
                 self.counters.voids += 1;
                 if &*id.0 == OFFSETS_TOPIC {
                     self.groups.clear();
@@ -216,8 +218,9 @@ impl Books {
 
     /// Whether a partition would become exempt if the node lost its data.
     pub(super) fn would_void(&self, node: i32, affected: impl Fn(&PartitionId) -> bool) -> bool {
-        let would = |part: &Part| !part.is_void && part.intact.iter().all(|id| *id == node);
-        self.parts.iter().any(|(id, part)| affected(id) && would(part))
+        let depends_on_node =
+            |history: &Part| !history.is_void && history.intact.iter().all(|id| *id == node);
+        self.parts.iter().any(|(id, history)| affected(id) && depends_on_node(history))
     }
 
     /// Records that the node has lost its unsynced writes.
@@ -233,38 +236,38 @@ impl Books {
             self.lost.insert(node, broker.epoch);
         }
 
-        for (_, part) in self.parts.iter_mut().filter(|(id, _)| affected(id)) {
-            part.intact.remove(&node);
+        for (_, history) in self.parts.iter_mut().filter(|(id, _)| affected(id)) {
+            history.intact.remove(&node);
         }
         self.count_voids();
     }
 
     /// Records that a replica has moved to another directory, so that its log is compared again.
     pub(super) fn looks_anew(&mut self, node: i32, name: &TopicPartition) {
-        if let Some(part) = self.parts.get_mut(&(name.topic.clone(), name.partition)) {
-            part.compared.remove(&node);
+        if let Some(history) = self.parts.get_mut(&(name.topic.clone(), name.partition)) {
+            history.compared.remove(&node);
         }
     }
 
     /// Records that the node has restarted, so that all of its logs are compared again.
     pub(super) fn started(&mut self, node: i32) {
-        for part in self.parts.values_mut() {
-            part.compared.remove(&node);
+        for history in self.parts.values_mut() {
+            history.compared.remove(&node);
         }
     }
 
     /// Records that a batch was acknowledged to a client.
     pub(super) fn acked(&mut self, id: &PartitionId, base: i64, next: i64, batch: &[u8]) {
-        let Some(part) = self.parts.get_mut(id) else { return };
+        let Some(history) = self.parts.get_mut(id) else { return };
         self.counters.acked += 1;
-        part.acked.insert(base, (next, digest(batch)));
+        history.acked.insert(base, (next, digest(batch)));
     }
 
     /// Records that a leader has deleted the records before an offset.
     pub(super) fn deleted(&mut self, id: &PartitionId, before: i64) {
-        let Some(part) = self.parts.get_mut(id) else { return };
+        let Some(history) = self.parts.get_mut(id) else { return };
         self.counters.deletions += 1;
-        part.deleted = part.deleted.max(before);
+        history.deleted = history.deleted.max(before);
     }
 
     /// Records that an offset commit was acknowledged.
@@ -279,10 +282,10 @@ impl Books {
     /// Whether `image` has the current leader and leader epoch of the offsets partition, and that partition
     /// is not exempt.
     pub(super) fn leads_offsets(&self, image: &MetadataImage) -> bool {
-        let leads = |image: &MetadataImage| {
+        let leader_of = |image: &MetadataImage| {
             image.partition(OFFSETS_TOPIC, 0).map(|state| (state.leader, state.leader_epoch))
         };
-        leads(image) == leads(&self.truth) && !self.is_void(OFFSETS_TOPIC)
+        leader_of(image) == leader_of(&self.truth) && !self.is_void(OFFSETS_TOPIC)
     }
 
     /// Whether partition 0 of the topic is exempt from the durability checks.
@@ -292,12 +295,12 @@ impl Books {
 
     /// Whether the partition is exempt from the durability checks.
     pub(super) fn is_part_void(&self, topic: &str, index: i32) -> bool {
-        self.parts.get(&(Str::from(topic), index)).is_some_and(|part| part.is_void)
+        self.parts.get(&(Str::from(topic), index)).is_some_and(|history| history.is_void)
     }
 
     /// The highest high watermark of each partition.
     pub(super) fn committed_ends(&self) -> BTreeMap<PartitionId, i64> {
-        self.parts.iter().map(|(id, part)| (id.clone(), part.end)).collect()
+        self.parts.iter().map(|(id, history)| (id.clone(), history.end)).collect()
     }
 
     /// Checks that a restored log has exactly the committed batches in `offsets`, and that only deleted
@@ -312,15 +315,15 @@ impl Books {
             return Ok(());
         }
 
-        let part = &self.parts[id];
+        let history = &self.parts[id];
         let mut next = offsets.start;
-        ensure(next <= part.deleted, || format!("{id:?} is restored only from {next} on"))?;
+        ensure(next <= history.deleted, || format!("{id:?} is restored only from {next} on"))?;
 
         for batch in found {
             let base = batch.header.base_offset;
             let epoch = batch.header.partition_leader_epoch;
             let own = Batch { next: batch.header.next_offset(), epoch, content: digest(&batch.bytes) };
-            let is_committed = base < part.deleted || part.committed.get(&base) == Some(&own);
+            let is_committed = base < history.deleted || history.committed.get(&base) == Some(&own);
             ensure(is_committed && (base..own.next).contains(&next), || {
                 format!("{id:?} has {own:?} at {next}")
             })?;
@@ -342,13 +345,13 @@ impl Books {
         }
 
         let newest = self.truth.partition(&id.0, id.1).map(|state| (state.leader, state.leader_epoch));
-        let Some(part) = self.parts.get_mut(&id).filter(|part| !part.is_void) else { return Ok(()) };
+        let Some(part) = self.parts.get_mut(&id).filter(|history| !history.is_void) else { return Ok(()) };
         if partition.directory().is_offline() {
             return Ok(());
         }
 
         if leadership.here {
-            part.check_stable(partition).map_err(|why| format!("{id:?}: leader {node} {why}"))?;
+            part.check_stable(partition).map_err(|reason| format!("{id:?}: leader {node} {reason}"))?;
         }
         if self.cleans_markers && &*id.0 == ATOMIC {
             return Ok(());
@@ -356,10 +359,10 @@ impl Books {
 
         let start = partition.log_start_offset().0;
         let high_watermark = partition.high_watermark().0;
-        let may_start = if self.retains && &*id.0 != OFFSETS_TOPIC { part.end } else { part.deleted };
+        let max_start = if self.retains && &*id.0 != OFFSETS_TOPIC { part.end } else { part.deleted };
         // The share coordinator prunes its own log. The share group's checks cover the remaining records.
-        ensure(start <= may_start || &*id.0 == SHARE_STATE_TOPIC, || {
-            format!("{id:?} on {node} begins at {start}, it may up to {may_start}")
+        ensure(start <= max_start || &*id.0 == SHARE_STATE_TOPIC, || {
+            format!("{id:?} on {node} begins at {start}, it may up to {max_start}")
         })?;
         if leadership.here {
             part.deleted = part.deleted.max(start);
@@ -370,14 +373,14 @@ impl Books {
         let mut to = from;
         if from < high_watermark {
             let found = batches(partition, from, high_watermark);
-            to = part.compare(from, &found, true).map_err(|why| format!("{id:?} on {node}: {why}"))?;
+            to = part.compare(from, &found, true).map_err(|reason| format!("{id:?} on {node}: {reason}"))?;
         }
         part.compared.insert(node, to);
 
         let leads = leadership.here && newest == Some((node, leadership.epoch));
         if leads && part.led < leadership.epoch {
             part.led = leadership.epoch;
-            part.check_leader(partition).map_err(|why| format!("{id:?}: leader {node} {why}"))?;
+            part.check_leader(partition).map_err(|reason| format!("{id:?}: leader {node} {reason}"))?;
         }
         Ok(())
     }
@@ -396,11 +399,11 @@ fn batches(partition: &Partition, from: i64, to: i64) -> Vec<(i64, Batch)> {
 
 impl Part {
     fn keep(&mut self, state: &PartitionImage, has_lost: impl Fn(i32) -> bool) {
-        let mut keep: BTreeSet<i32> = state.isr.iter().chain(&state.elr).copied().collect();
-        if keep.is_empty() {
-            keep.extend(&state.last_known_elr);
+        let mut electable: BTreeSet<i32> = state.isr.iter().chain(&state.elr).copied().collect();
+        if electable.is_empty() {
+            electable.extend(&state.last_known_elr);
         }
-        if keep == self.keep {
+        if electable == self.keep {
             self.led_last = state.last_known_elr.iter().copied().collect();
             return;
         }
@@ -415,22 +418,22 @@ impl Part {
             self.intact.extend(joined);
         }
 
-        self.intact.retain(|id| keep.contains(id));
-        self.keep = keep;
+        self.intact.retain(|id| electable.contains(id));
+        self.keep = electable;
         self.led_last = state.last_known_elr.iter().copied().collect();
     }
 
     /// Compares a range of a log with the history, and returns its end offset. If `committed`, batches beyond
     /// the history are added to it.
     fn compare(&mut self, from: i64, found: &[(i64, Batch)], committed: bool) -> Result<i64, Violation> {
-        let mut at = from;
+        let mut position = from;
         for (base, batch) in found {
             if *base < self.deleted {
                 // A fully or partly deleted batch is not checked. The next batch starts at its end.
                 if committed {
                     self.end = self.end.max(batch.next);
                 }
-                at = batch.next;
+                position = batch.next;
                 continue;
             }
 
@@ -448,9 +451,9 @@ impl Part {
                 }
                 None => self.check_acked(*base, batch)?,
             }
-            at = batch.next;
+            position = batch.next;
         }
-        Ok(at)
+        Ok(position)
     }
 
     fn check_acked(&self, base: i64, batch: &Batch) -> Result<(), Violation> {

@@ -147,8 +147,8 @@ impl World {
 
     fn create(&mut self, topic: Wanted) -> Result<(), Violation> {
         let serving = self.books.truth.cluster.brokers.values().filter(|broker| broker.is_active()).count();
-        let Some(at) = self.active().filter(|_| serving >= 3) else { return Ok(()) };
-        let Some(up) = &self.nodes[at].up else { return Ok(()) };
+        let Some(node_index) = self.active().filter(|_| serving >= 3) else { return Ok(()) };
+        let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
 
         let size = (topic.partitions, topic.replicas);
         let handle = up.controller.handle().clone();
@@ -157,43 +157,44 @@ impl World {
             created.await;
             Outcome::Nothing
         };
-        self.ask_controller(at, Box::pin(future))
+        self.ask_controller(node_index, Box::pin(future))
     }
 
     pub(super) fn ask_controller(
         &mut self,
-        at: usize,
+        node_index: usize,
         future: Pin<Box<dyn Future<Output = Outcome> + Send>>,
     ) -> Result<(), Violation> {
-        let node = self.nodes[at].id;
-        let life = self.nodes[at].life;
-        self.nodes[at].set_clock(self.now);
+        let node = self.nodes[node_index].id;
+        let incarnation = self.nodes[node_index].life;
+        self.nodes[node_index].set_clock(self.now);
 
-        let mut admin = Admin { node, life, future };
+        let mut admin = Admin { node, life: incarnation, future };
         // The first poll sends the request, which must happen before the node runs.
         if let Poll::Ready(outcome) = admin.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             return self.outcome(outcome);
         }
 
         self.client.admin.push(admin);
-        self.touch(at)
+        self.touch(node_index)
     }
 
     pub(super) fn up_and_running(&mut self) -> Option<usize> {
         let now = self.now;
         let running =
             |node: &Node| node.paused_until <= now && node.up.as_ref().is_some_and(|up| up.broker.is_some());
-        let all: Vec<usize> =
-            (0..self.nodes.len()).filter(|at| self.nodes.get(*at).is_some_and(running)).collect();
+        let all: Vec<usize> = (0..self.nodes.len())
+            .filter(|node_index| self.nodes.get(*node_index).is_some_and(running))
+            .collect();
         all.get(self.rng.below(all.len())).copied()
     }
 
     /// Writes to one of the topics.
     fn produce(&mut self) -> Result<(), Violation> {
-        let cuts_count = self.settings.broken == Broken::RememberCleaned;
+        let needs_truncations = self.settings.broken == Broken::RememberCleaned;
         match self.settings.further {
             Further::Growing if self.faulty && self.rng.one_in(2) => return self.produce_to(GROWING, 0),
-            Further::Compacted if self.faulty && (cuts_count || self.rng.one_in(2)) => {
+            Further::Compacted if self.faulty && (needs_truncations || self.rng.one_in(2)) => {
                 return self.produce_keyed();
             }
             _ => {}
@@ -211,15 +212,15 @@ impl World {
         let leader = self.books.truth.partition(topic, index).map_or(-1, |state| state.leader);
         let any = self.up_and_running();
         let chosen = self.nodes.iter().position(|node| node.id == leader).filter(|_| !self.rng.one_in(4));
-        let Some(at) = chosen.or(any) else { return Ok(()) };
-        let node = &self.nodes[at];
+        let Some(node_index) = chosen.or(any) else { return Ok(()) };
+        let node = &self.nodes[node_index];
         if node.paused_until > self.now {
             return Ok(());
         }
 
         node.set_clock(self.now);
         let id = node.id;
-        let life = node.life;
+        let incarnation = node.life;
         let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
         let Some(partition) = broker.and_then(|broker| broker.partitions.find(topic, index)) else {
             return Ok(());
@@ -239,7 +240,7 @@ impl World {
             format!("produce to {topic}-{index} on {id}: {appended:?}")
         });
         let Ok(appended) = appended else { return Ok(()) };
-        broker.map_or(Ok(()), |it| it.engine.disks.check_append(&partition, &appended))?;
+        broker.map_or(Ok(()), |broker| broker.engine.disks.check_append(&partition, &appended))?;
 
         let base = appended.base_offset.0;
         let next = appended.last_offset.0 + 1;
@@ -252,7 +253,7 @@ impl World {
             let future = async move { partition.wait_committed_under(epoch, Offset(next)).await };
             self.client.pending.push(Pending {
                 node: id,
-                life,
+                life: incarnation,
                 id: name,
                 base,
                 next,
@@ -263,7 +264,7 @@ impl World {
             });
         }
 
-        self.touch(at)
+        self.touch(node_index)
     }
 
     /// Deletes some of the oldest records. The leader responds once its new log start offset is on disk.
@@ -271,16 +272,16 @@ impl World {
         let index = i32::try_from(self.rng.below(usize::try_from(PARTITIONS).unwrap())).unwrap();
         let leader = self.books.truth.partition(TOPIC, index).map_or(-1, |state| state.leader);
         let is_there = |node: &Node| node.id == leader && node.paused_until <= self.now;
-        let Some(at) = self.nodes.iter().position(is_there) else { return Ok(()) };
+        let Some(node_index) = self.nodes.iter().position(is_there) else { return Ok(()) };
 
-        let node = &self.nodes[at];
+        let node = &self.nodes[node_index];
         node.set_clock(self.now);
         let Some(broker) = node.up.as_ref().and_then(|up| up.broker.as_ref()) else { return Ok(()) };
         let Some(partition) = broker.partitions.find(TOPIC, index) else { return Ok(()) };
 
         let start = partition.log_start_offset().0;
-        let some = usize::try_from(partition.high_watermark().0 - start).unwrap_or(0);
-        let before = start + below(&mut self.rng, some + 1);
+        let deletable = usize::try_from(partition.high_watermark().0 - start).unwrap_or(0);
+        let before = start + below(&mut self.rng, deletable + 1);
         let deleted = partition.delete_records(Some(Offset(before)));
         self.trace.note(self.now, &[13, leader.into(), before], || {
             format!("{TOPIC}-{index} is deleted up to {before} on {leader}: {deleted:?}")
@@ -290,13 +291,13 @@ impl World {
             drop(broker.partitions.checkpoint_all());
             self.books.deleted(&(Str::from(TOPIC), index), before);
         }
-        self.touch(at)
+        self.touch(node_index)
     }
 
     /// Moves a replica to a random directory of its node, which may be its current one.
     fn move_replica(&mut self) -> Result<(), Violation> {
-        let Some(at) = self.up_and_running() else { return Ok(()) };
-        let node = &mut self.nodes[at];
+        let Some(node_index) = self.up_and_running() else { return Ok(()) };
+        let node = &mut self.nodes[node_index];
         node.set_clock(self.now);
         let path = node.disks[self.rng.below(node.disks.len())].path.clone();
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
@@ -306,27 +307,27 @@ impl World {
         }
 
         let name = all[self.rng.below(all.len())].name().clone();
-        let moves = broker.move_to(&name, &path);
+        let result = broker.move_to(&name, &path);
         self.trace.note(self.now, &[15, node.id.into()], || {
-            format!("{name} is to lie in {}: {moves:?}", path.display())
+            format!("{name} is to lie in {}: {result:?}", path.display())
         });
-        self.books.counters.ended_moves += u64::from(matches!(moves, Ok(true)));
-        self.touch(at)
+        self.books.counters.ended_moves += u64::from(matches!(result, Ok(true)));
+        self.touch(node_index)
     }
 
     fn commit(&mut self) -> Result<(), Violation> {
-        let Some(at) = self.up_and_running() else { return Ok(()) };
+        let Some(node_index) = self.up_and_running() else { return Ok(()) };
         let group = Str::from(format!("g{}", self.rng.below(GROUPS)));
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[node_index];
         node.set_clock(self.now);
         let id = node.id;
-        let life = node.life;
+        let incarnation = node.life;
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
 
         let next = self.client.offsets.entry(group.clone()).or_insert(0);
         *next += 1;
         let offset = *next;
-        let wanted = CommitPartition {
+        let partition = CommitPartition {
             topic: TOPIC.into(),
             topic_id: Uuid::from_bytes([7; 16]),
             partition: 0,
@@ -341,21 +342,21 @@ impl World {
             generation: -1,
             retention_ms: None,
             knows_consumer_groups: true,
-            partitions: vec![wanted],
+            partitions: vec![partition],
         };
 
-        let answer = broker.groups.ask(&group, |shard, turn, reply| {
-            let fates = shard.commit(commit, turn);
-            turn.answer(reply, fates);
+        let response = broker.groups.ask(&group, |shard, context, reply| {
+            let results = shard.commit(commit, context);
+            context.answer(reply, results);
         });
         self.trace.note(self.now, &[7, id.into()], || format!("{group} commits {offset} on {id}"));
-        self.client.commits.push(Committing { node: id, life, group, offset, answer });
-        self.touch(at)
+        self.client.commits.push(Committing { node: id, life: incarnation, group, offset, answer: response });
+        self.touch(node_index)
     }
 
     /// Checks after a rejected commit that the coordinator's state matches its log.
-    fn check_refused(&mut self, at: usize, group: &Str) -> Result<(), Violation> {
-        let Some(broker) = self.nodes[at].up.as_ref().and_then(|up| up.broker.as_ref()) else {
+    fn check_refused(&mut self, node_index: usize, group: &Str) -> Result<(), Violation> {
+        let Some(broker) = self.nodes[node_index].up.as_ref().and_then(|up| up.broker.as_ref()) else {
             return Ok(());
         };
         let Some(replayed) = broker.groups.replayed(group, &TOPIC.into(), 0) else { return Ok(()) };
@@ -368,15 +369,15 @@ impl World {
     }
 
     /// Polls the pending client requests to a node, and handles the completed ones.
-    pub(super) fn hear_back(&mut self, at: usize) -> Result<(), Violation> {
-        let id = self.nodes[at].id;
-        let life = self.nodes[at].life;
+    pub(super) fn hear_back(&mut self, node_index: usize) -> Result<(), Violation> {
+        let id = self.nodes[node_index].id;
+        let incarnation = self.nodes[node_index].life;
         let now = self.now;
-        let is_up = self.nodes[at].up.is_some();
+        let is_up = self.nodes[node_index].up.is_some();
 
         let mut next = 0;
         while let Some(pending) = self.client.pending.get_mut(next) {
-            let lost = pending.until < now || (pending.node == id && (pending.life != life || !is_up));
+            let lost = pending.until < now || (pending.node == id && (pending.life != incarnation || !is_up));
             if !lost && pending.node != id {
                 next += 1;
                 continue;
@@ -408,37 +409,37 @@ impl World {
                 continue;
             }
 
-            let is_lost = commit.life != life || !is_up;
-            let answer =
+            let is_lost = commit.life != incarnation || !is_up;
+            let response =
                 if is_lost { Some(Err(ErrorCode::NotCoordinator)) } else { heard(&mut commit.answer) };
-            let Some(answer) = answer else {
+            let Some(response) = response else {
                 next += 1;
                 continue;
             };
 
             let done = self.client.commits.swap_remove(next);
-            if only(answer).is_ok() {
+            if only(response).is_ok() {
                 self.check_commit(&done.group, done.offset)?;
                 self.books.committed(done.group, done.offset);
             } else {
-                self.check_refused(at, &done.group)?;
+                self.check_refused(node_index, &done.group)?;
             }
         }
 
-        self.members_hear(at)?;
-        self.hear_admin(at, is_up)
+        self.members_hear(node_index)?;
+        self.hear_admin(node_index, is_up)
     }
 
-    fn hear_admin(&mut self, at: usize, is_up: bool) -> Result<(), Violation> {
-        let id = self.nodes[at].id;
-        let life = self.nodes[at].life;
+    fn hear_admin(&mut self, node_index: usize, is_up: bool) -> Result<(), Violation> {
+        let id = self.nodes[node_index].id;
+        let incarnation = self.nodes[node_index].life;
         let mut next = 0;
         while let Some(admin) = self.client.admin.get_mut(next) {
             if admin.node != id {
                 next += 1;
                 continue;
             }
-            if admin.life != life || !is_up {
+            if admin.life != incarnation || !is_up {
                 self.client.admin.swap_remove(next);
                 if self.client.roll == Roll::Asking {
                     self.client.roll = Roll::Idle;
@@ -464,20 +465,20 @@ impl World {
                 self.books.counters.voter_changes += u64::from(changed);
                 Ok(())
             }
-            Outcome::Permit(node, answer) => self.permitted(node, answer.as_deref()),
+            Outcome::Permit(node, response) => self.permitted(node, response.as_deref()),
         }
     }
 
     /// Makes a node with a new disk a voter again: removes its old replica key, then adds the new one.
     fn administer(&mut self) -> Result<(), Violation> {
-        let Some(at) = self.active() else { return Ok(()) };
-        let Some(up) = &self.nodes[at].up else { return Ok(()) };
+        let Some(node_index) = self.active() else { return Ok(()) };
+        let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
 
         let voters = up.controller.quorum().status().voters;
         let count = self.settings.voters;
-        let mut outside = self.nodes.iter().filter(|node| node.id <= count && node.up.is_some());
+        let mut controllers = self.nodes.iter().filter(|node| node.id <= count && node.up.is_some());
         let change = |node: &Node| next_change_of_voters(&voters, node.key(), endpoint(node.id));
-        let Some(request) = outside.find_map(change) else { return Ok(()) };
+        let Some(request) = controllers.find_map(change) else { return Ok(()) };
 
         let handle = up.controller.handle().clone();
         let future = async move {
@@ -487,7 +488,7 @@ impl World {
                 _ => false,
             })
         };
-        self.ask_controller(at, Box::pin(future))
+        self.ask_controller(node_index, Box::pin(future))
     }
 
     fn ask_permit(&mut self) -> Result<(), Violation> {
@@ -495,38 +496,39 @@ impl World {
             return Ok(());
         }
 
-        let Some(at) = self.active() else { return Ok(()) };
+        let Some(node_index) = self.active() else { return Ok(()) };
         let id = self.nodes[self.rng.below(self.nodes.len())].id;
-        let Some(up) = &self.nodes[at].up else { return Ok(()) };
+        let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
         let handle = up.controller.handle().clone();
 
         self.client.roll = Roll::Asking;
-        let asked = ask_permit(handle, id);
-        let future = async move { Outcome::Permit(id, asked.await.map(Box::new)) };
-        self.ask_controller(at, Box::pin(future))
+        let request = ask_permit(handle, id);
+        let future = async move { Outcome::Permit(id, request.await.map(Box::new)) };
+        self.ask_controller(node_index, Box::pin(future))
     }
 
-    fn permitted(&mut self, node: i32, answer: Option<&(Verdict, MetadataImage)>) -> Result<(), Violation> {
+    fn permitted(&mut self, node: i32, response: Option<&(Verdict, MetadataImage)>) -> Result<(), Violation> {
         self.client.roll = Roll::Idle;
-        let verdict = answer.map(|(verdict, _)| verdict);
+        let verdict = response.map(|(verdict, _)| verdict);
         self.trace.note(self.now, &[9, node.into()], || format!("may {node} stop: {verdict:?}"));
-        let Some((Verdict::Granted { cost, .. }, decided)) = answer else { return Ok(()) };
+        let Some((Verdict::Granted { cost, .. }, image)) = response else { return Ok(()) };
 
         self.books.counters.permits += 1;
         if cost.partitions.is_empty() {
-            may_stop(decided, node)?;
+            may_stop(image, node)?;
         }
 
-        let fine = self.now - self.last_fault > 20_000 && !self.network.has_cuts() && self.is_calm;
-        let all = self.nodes.iter().all(|node| node.up.as_ref().is_some_and(super::node::Up::serves));
-        let calm = fine && all && cost.partitions.is_empty() && !cost.majority;
-        let Some(at) = self.nodes.iter().position(|other| other.id == node && other.up.is_some()) else {
+        let no_recent_fault = self.now - self.last_fault > 20_000 && !self.network.has_cuts() && self.is_calm;
+        let all_serving = self.nodes.iter().all(|node| node.up.as_ref().is_some_and(super::node::Up::serves));
+        let is_fault_free = no_recent_fault && all_serving && cost.partitions.is_empty() && !cost.majority;
+        let Some(node_index) = self.nodes.iter().position(|other| other.id == node && other.up.is_some())
+        else {
             return Ok(());
         };
 
-        self.tell_to_stop(at);
+        self.tell_to_stop(node_index);
         self.client.roll = Roll::Leaving(node);
-        self.books.plan = Some(Plan { node, calm });
+        self.books.plan = Some(Plan { node, calm: is_fault_free });
         Ok(())
     }
 
@@ -541,8 +543,9 @@ impl World {
                 let serves = by_id(id).and_then(|node| node.up.as_ref()).is_some_and(super::node::Up::serves);
                 let topics = self.books.truth.topics.iter();
                 let mut partitions = topics.flat_map(|topic| topic.partitions.values());
-                let back = partitions.all(|it| !it.replicas.contains(&id) || it.isr.contains(&id));
-                if serves && back {
+                let is_in_sync =
+                    partitions.all(|state| !state.replicas.contains(&id) || state.isr.contains(&id));
+                if serves && is_in_sync {
                     self.books.counters.planned_stops += 1;
                     self.books.plan = None;
                     self.client.roll = Roll::Idle;
@@ -572,9 +575,9 @@ impl World {
     }
 
     /// Checks that a newly loaded coordinator knows every acknowledged commit.
-    pub(super) fn check_groups(&mut self, at: usize) -> Result<(), Violation> {
-        let id = self.nodes[at].id;
-        let Some(broker) = self.nodes[at].up.as_mut().and_then(|up| up.broker.as_mut()) else {
+    pub(super) fn check_groups(&mut self, node_index: usize) -> Result<(), Violation> {
+        let id = self.nodes[node_index].id;
+        let Some(broker) = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut()) else {
             return Ok(());
         };
         if broker.loaded.is_empty() {
@@ -597,8 +600,8 @@ impl World {
     }
 
     pub(super) fn is_all_written(&self) -> bool {
-        let voids = (0..PARTITIONS).filter(|index| self.books.is_part_void(TOPIC, *index)).count();
-        self.client.written.len() + voids >= usize::try_from(PARTITIONS).unwrap()
+        let exempt = (0..PARTITIONS).filter(|index| self.books.is_part_void(TOPIC, *index)).count();
+        self.client.written.len() + exempt >= usize::try_from(PARTITIONS).unwrap()
             && self.client.pending.is_empty()
     }
 }
@@ -610,13 +613,16 @@ fn may_stop(image: &MetadataImage, node: i32) -> Result<(), Violation> {
     }
 
     for topic in image.topics.iter() {
-        let minimum =
-            image.configs.topic(&topic.name).get("min.insync.replicas").map_or(2, |it| it.parse().unwrap());
+        let minimum = image
+            .configs
+            .topic(&topic.name)
+            .get("min.insync.replicas")
+            .map_or(2, |value| value.parse().unwrap());
         for (index, state) in topic.partitions.iter().filter(|(_, state)| state.isr.contains(&node)) {
             let stays = |id: &&i32| **id != node && image.active_broker(**id).is_some();
-            let left = state.isr.iter().filter(stays).count();
-            ensure(left >= state.replicas.len().min(minimum), || {
-                format!("{node} may stop, and {}-{index} has {left} left in sync", topic.name)
+            let remaining = state.isr.iter().filter(stays).count();
+            ensure(remaining >= state.replicas.len().min(minimum), || {
+                format!("{node} may stop, and {}-{index} has {remaining} left in sync", topic.name)
             })?;
         }
     }

@@ -47,7 +47,7 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
     fn turn_where(&mut self, is_due: impl Fn(&Runtime<M>) -> bool) -> Vec<i32> {
         let mut loaded = Vec::new();
         self.tasks.retain_mut(|(task, runtime)| {
-            let served = runtime.serves();
+            let was_ready = runtime.serves();
             let commands = if is_due(runtime) { task.turn(runtime, None) } else { Some(Vec::new()) };
             let Some(commands) = commands else {
                 task.stop.cancel();
@@ -55,7 +55,7 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
             };
 
             self.commands.extend(commands.into_iter().map(|command| (task.stop.child_token(), command)));
-            loaded.extend((!served && runtime.serves()).then_some(task.index));
+            loaded.extend((!was_ready && runtime.serves()).then_some(task.index));
             true
         });
         loaded
@@ -71,9 +71,9 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
         group: &str,
         request: impl FnOnce(&mut M, &mut WriteContext<M>, Reply<T>) + Send + 'static,
     ) -> Answer<T> {
-        let answer = self.coordinator.ask(group, request);
+        let response = self.coordinator.ask(group, request);
         self.turn_where(Runtime::serves);
-        answer
+        response
     }
 
     /// Delivers the result of a command. Unlike a request, it also arrives during a handover.
@@ -132,11 +132,11 @@ impl SimulatedCoordinator<Shard> {
 }
 
 /// The outcome of a request about one member or partition.
-pub(super) fn only(fates: Result<Vec<ErrorCode>, ErrorCode>) -> Result<(), ErrorCode> {
-    fates?.into_iter().find(|fate| *fate != ErrorCode::None).map_or(Ok(()), Err)
+pub(super) fn only(results: Result<Vec<ErrorCode>, ErrorCode>) -> Result<(), ErrorCode> {
+    results?.into_iter().find(|code| *code != ErrorCode::None).map_or(Ok(()), Err)
 }
 
 /// Polls a future once, and returns its output if it is ready.
-pub(super) fn heard<F: Future + Unpin>(answer: &mut F) -> Option<F::Output> {
-    answer.now_or_never()
+pub(super) fn heard<F: Future + Unpin>(future: &mut F) -> Option<F::Output> {
+    future.now_or_never()
 }

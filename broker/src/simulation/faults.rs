@@ -28,42 +28,42 @@ impl World {
         }
 
         self.unplanned();
-        let at = self.victim();
+        let node_index = self.victim();
         if self.settings.broken == Broken::NothingWithSlowDisks && self.rng.one_in(2) {
-            return self.slow_down_disk(at);
+            return self.slow_down_disk(node_index);
         }
 
         let kind = self.rng.below(25);
-        let id = self.nodes[at].id;
+        let id = self.nodes[node_index].id;
         self.trace.note(self.now, &[10, id.into(), i64::try_from(kind).unwrap()], || {
             format!("fault {kind} for {id}")
         });
 
         match kind {
             0..=3 => {
-                let down = 10 + below(&mut self.rng, 300);
-                self.kill(at, false, down);
+                let downtime_ms = 10 + below(&mut self.rng, 300);
+                self.kill(node_index, false, downtime_ms);
             }
             4..=6 => {
-                let down = 500 + below(&mut self.rng, 6_000);
-                self.kill(at, false, down);
+                let downtime_ms = 500 + below(&mut self.rng, 6_000);
+                self.kill(node_index, false, downtime_ms);
             }
             7..=9 => {
-                let down = 50 + below(&mut self.rng, 3_000);
-                self.cut_power(at, down);
+                let downtime_ms = 50 + below(&mut self.rng, 3_000);
+                self.cut_power(node_index, downtime_ms);
             }
             10 => self.cut_all_power(),
-            11..=13 => self.cut_links(at),
+            11..=13 => self.cut_links(node_index),
             14..=17 => self.network.heal(),
-            18 => self.fill_disk(at),
-            19 => self.replace_disks(at),
-            24 => self.break_disk(at),
-            20 => self.tell_to_stop(at),
+            18 => self.fill_disk(node_index),
+            19 => self.replace_disks(node_index),
+            24 => self.break_disk(node_index),
+            20 => self.tell_to_stop(node_index),
             21 | 22 => {
                 self.books.counters.pauses += 1;
-                self.nodes[at].paused_until = self.now + 200 + below(&mut self.rng, 10_000);
+                self.nodes[node_index].paused_until = self.now + 200 + below(&mut self.rng, 10_000);
             }
-            _ => self.nodes[at].clock.wall_off += below(&mut self.rng, 7_200_000) - 3_600_000,
+            _ => self.nodes[node_index].clock.wall_off += below(&mut self.rng, 7_200_000) - 3_600_000,
         }
         Ok(())
     }
@@ -73,8 +73,8 @@ impl World {
     /// topic, it is the leader, once the follower has left the ISR.
     fn victim(&mut self) -> usize {
         // In a large cluster, the controllers would seldom be hit.
-        let among = if self.nodes.len() > 4 && self.rng.one_in(2) { 3 } else { self.nodes.len() };
-        let any = self.rng.below(among);
+        let candidates = if self.nodes.len() > 4 && self.rng.one_in(2) { 3 } else { self.nodes.len() };
+        let any = self.rng.below(candidates);
 
         let truth = &self.books.truth;
         let chosen = match self.settings.further {
@@ -92,21 +92,21 @@ impl World {
     /// Records an unplanned disruption.
     pub(super) fn unplanned(&mut self) {
         self.last_fault = self.now;
-        if let Some(plan) = &mut self.books.plan {
-            plan.calm = false;
+        if let Some(stop) = &mut self.books.plan {
+            stop.calm = false;
         }
     }
 
     /// Kills the process and closes its connections. Unsynced writes survive in the page cache.
-    pub(super) fn kill(&mut self, at: usize, is_silent: bool, down: i64) {
-        let node = &mut self.nodes[at];
+    pub(super) fn kill(&mut self, node_index: usize, is_silent: bool, downtime_ms: i64) {
+        let node = &mut self.nodes[node_index];
         let id = node.id;
         let now = self.now;
         let Some(up) = node.up.take() else { return };
 
         let epoch = up.member.epoch();
         drop(up);
-        (node.up_at, node.is_silent, node.paused_until) = (now + down, is_silent, 0);
+        (node.up_at, node.is_silent, node.paused_until) = (now + downtime_ms, is_silent, 0);
         self.books.counters.kills += 1;
         self.trace.note(now, &[11, id.into()], || format!("node {id} is gone"));
         self.unplanned();
@@ -117,7 +117,7 @@ impl World {
         for other in 0..self.nodes.len() {
             let node = &self.nodes[other];
             let to = node.id;
-            let life = node.life;
+            let incarnation = node.life;
             if self.network.is_cut(id, to) {
                 continue;
             }
@@ -125,25 +125,29 @@ impl World {
             let Some(up) = &node.up else { continue };
             let waiting = up.calls.iter().filter(|(_, call)| call.to == id).map(|(call, _)| *call);
             for call in waiting.collect::<Vec<_>>() {
-                let at = now + 1 + below(&mut self.rng, 10);
-                self.network.post(at, to, Parcel::Answer(Caller { node: to, life, call }, Reply::Broken));
+                let arrival = now + 1 + below(&mut self.rng, 10);
+                self.network.post(
+                    arrival,
+                    to,
+                    Parcel::Answer(Caller { node: to, life: incarnation, call }, Reply::Broken),
+                );
             }
             if epoch >= 0 {
-                let at = now + 20 + below(&mut self.rng, 150);
-                self.network.post(at, to, Parcel::Gone(id, epoch));
+                let arrival = now + 20 + below(&mut self.rng, 150);
+                self.network.post(arrival, to, Parcel::Gone(id, epoch));
             }
         }
     }
 
-    fn cut_power(&mut self, at: usize, down: i64) {
-        let id = self.nodes[at].id;
+    fn cut_power(&mut self, node_index: usize, downtime_ms: i64) {
+        let id = self.nodes[node_index].id;
         if !self.settings.durable && self.books.would_void(id, |_| true) && !self.rng.one_in(30) {
             return;
         }
 
-        self.kill(at, true, down);
-        for disk in &self.nodes[at].disks {
-            disk.disk.cut_power(self.rng.next_u64()).expect("it has no real files");
+        self.kill(node_index, true, downtime_ms);
+        for disk in &self.nodes[node_index].disks {
+            disk.disk.cut_power(self.rng.next_u64()).expect("the disk is in memory");
         }
         self.books.counters.power_cuts += 1;
         self.books.lost_power(id);
@@ -154,16 +158,16 @@ impl World {
         if !self.settings.durable {
             return;
         }
-        for at in 0..self.nodes.len() {
-            let down = 50 + below(&mut self.rng, 3_000);
-            self.cut_power(at, down);
+        for node_index in 0..self.nodes.len() {
+            let downtime_ms = 50 + below(&mut self.rng, 3_000);
+            self.cut_power(node_index, downtime_ms);
         }
     }
 
     /// Cuts some of a node's links, in one direction or both.
-    fn cut_links(&mut self, at: usize) {
+    fn cut_links(&mut self, node_index: usize) {
         self.books.counters.cuts += 1;
-        let id = self.nodes[at].id;
+        let id = self.nodes[node_index].id;
         for other in 0..self.nodes.len() {
             let other = self.nodes[other].id;
             if other != id && !self.rng.one_in(3) {
@@ -175,35 +179,35 @@ impl World {
         }
     }
 
-    fn fill_disk(&mut self, at: usize) {
+    fn fill_disk(&mut self, node_index: usize) {
         self.books.counters.full_disks += 1;
         let left = self.rng.below(3_000);
         let until = self.now + 500 + below(&mut self.rng, 4_000);
 
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[node_index];
         node.full_until = until;
-        let one = self.rng.below(node.disks.len());
-        node.disks[one].disk.set_space_left(Some(left));
+        let disk_index = self.rng.below(node.disks.len());
+        node.disks[disk_index].disk.set_space_left(Some(left));
         if self.rng.one_in(3) {
             node.disks.iter().for_each(|disk| disk.disk.set_space_left(Some(left)));
         }
     }
 
     /// Fails a disk other than the metadata disk. It is repaired or replaced later.
-    fn break_disk(&mut self, at: usize) {
+    fn break_disk(&mut self, node_index: usize) {
         let until = self.now + 500 + below(&mut self.rng, 10_000);
-        let disks = &mut self.nodes[at].disks;
-        let one = self.rng.below(disks.len());
-        if one > 0 && !disks[one].is_broken() {
+        let disks = &mut self.nodes[node_index].disks;
+        let disk_index = self.rng.below(disks.len());
+        if disk_index > 0 && !disks[disk_index].is_broken() {
             self.books.counters.broken_disks += 1;
-            disks[one].fail(until);
+            disks[disk_index].fail(until);
         }
     }
 
     /// Acts as the administrator: frees space on full disks, and repairs or replaces failed ones.
     pub(super) fn mend_disks(&mut self) {
-        for at in 0..self.nodes.len() {
-            let node = &mut self.nodes[at];
+        for node_index in 0..self.nodes.len() {
+            let node = &mut self.nodes[node_index];
             if node.full_until > 0 && node.full_until <= self.now {
                 node.full_until = 0;
                 node.disks.iter().for_each(|disk| disk.disk.set_space_left(None));
@@ -211,15 +215,15 @@ impl World {
 
             let now = self.now;
             let is_due = |disk: &LogDisk| disk.is_broken() && disk.broken_until <= now;
-            for one in 0..self.nodes[at].disks.len() {
-                if !is_due(&self.nodes[at].disks[one]) {
+            for disk_index in 0..self.nodes[node_index].disks.len() {
+                if !is_due(&self.nodes[node_index].disks[disk_index]) {
                     continue;
                 }
 
-                self.kill(at, false, 100);
-                self.nodes[at].disks[one].mend();
+                self.kill(node_index, false, 100);
+                self.nodes[node_index].disks[disk_index].mend();
                 if self.rng.one_in(2) {
-                    self.replace(at, &[one]);
+                    self.replace(node_index, &[disk_index]);
                 }
             }
         }
@@ -227,13 +231,13 @@ impl World {
 
     /// Restarts a node with some empty disks, which have new directory IDs. The metadata disk is replaced
     /// only if the remaining voters are a majority and have the whole log.
-    fn replace_disks(&mut self, at: usize) {
-        let count = self.nodes[at].disks.len();
-        let some: Vec<usize> = (0..count).filter(|_| !self.rng.one_in(3)).collect();
-        if some.contains(&0) && !self.may_lose_metadata() || self.nodes[at].is_ailing() {
+    fn replace_disks(&mut self, node_index: usize) {
+        let count = self.nodes[node_index].disks.len();
+        let replaced: Vec<usize> = (0..count).filter(|_| !self.rng.one_in(3)).collect();
+        if replaced.contains(&0) && !self.may_lose_metadata() || self.nodes[node_index].is_ailing() {
             return;
         }
-        self.replace(at, &some);
+        self.replace(node_index, &replaced);
     }
 
     fn may_lose_metadata(&self) -> bool {
@@ -251,26 +255,26 @@ impl World {
     }
 
     /// Replaces the given disks, unless they store the last intact replica of a partition.
-    fn replace(&mut self, at: usize, some: &[usize]) {
-        let node = &self.nodes[at];
+    fn replace(&mut self, node_index: usize, replaced: &[usize]) {
+        let node = &self.nodes[node_index];
         let id = node.id;
         let is_kept = |(topic, index): &PartitionId| {
-            let places = node.disks_with(&format!("{topic}-{index}"));
-            !places.is_empty() && !places.iter().any(|place| some.contains(place))
+            let disks = node.disks_with(&format!("{topic}-{index}"));
+            !disks.is_empty() && !disks.iter().any(|disk| replaced.contains(disk))
         };
         let affected: BTreeSet<_> = self.books.parts.keys().filter(|id| !is_kept(id)).cloned().collect();
-        if some.is_empty() || self.books.would_void(id, |part| affected.contains(part)) {
+        if replaced.is_empty() || self.books.would_void(id, |partition| affected.contains(partition)) {
             return;
         }
 
         self.books.counters.new_disks += 1;
-        let down = 100 + below(&mut self.rng, 1_000);
-        self.kill(at, false, down);
-        self.books.lost(id, |part| affected.contains(part));
+        let downtime_ms = 100 + below(&mut self.rng, 1_000);
+        self.kill(node_index, false, downtime_ms);
+        self.books.lost(id, |partition| affected.contains(partition));
 
         let settings = self.settings;
-        some.iter().for_each(|one| self.nodes[at].replace_disk(&settings, *one));
-        self.nodes[at].up_at = self.now + down;
+        replaced.iter().for_each(|disk_index| self.nodes[node_index].replace_disk(&settings, *disk_index));
+        self.nodes[node_index].up_at = self.now + downtime_ms;
     }
 
     /// Ends all faults.
@@ -280,13 +284,13 @@ impl World {
         self.weather = Weather::FINE;
         self.network.heal();
 
-        for at in 0..self.nodes.len() {
-            let node = &self.nodes[at];
+        for node_index in 0..self.nodes.len() {
+            let node = &self.nodes[node_index];
             let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
-            let is_offline =
-                broker.is_some_and(|it| it.partitions.directories().iter().any(|it| it.is_offline()));
+            let is_offline = broker
+                .is_some_and(|broker| broker.partitions.directories().iter().any(|dir| dir.is_offline()));
             if is_offline || node.disks.iter().any(LogDisk::is_broken) {
-                self.kill(at, false, 10);
+                self.kill(node_index, false, 10);
             }
         }
 
@@ -306,8 +310,8 @@ impl World {
         let mut controllers = Vec::new();
         for node in &self.nodes {
             let Some(up) = node.up.as_ref().filter(|up| up.serves()) else {
-                let standing = node.up.as_ref().map(|up| up.member.standing());
-                return Some(format!("node {} does not serve: {standing:?}", node.id));
+                let state = node.up.as_ref().map(|up| up.member.standing());
+                return Some(format!("node {} does not serve: {state:?}", node.id));
             };
             if up.controller.is_active() {
                 controllers.push(up);
@@ -320,7 +324,7 @@ impl World {
         let end = active.controller.quorum().next_offset();
         for node in &self.nodes {
             let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
-            if broker.is_some_and(|it| !it.engine.disks.are_settled()) {
+            if broker.is_some_and(|broker| !broker.engine.disks.are_settled()) {
                 return Some(format!("a handover is still pending on node {}", node.id));
             }
             let moves = broker.map_or(0, |broker| broker.partitions.future_replicas().len());
@@ -346,12 +350,12 @@ impl World {
             return Some("there are no topics".to_owned());
         }
 
-        let lacks_members = || {
-            let lack = self.client.members.lack();
-            lack.filter(|_| !self.books.is_void(OFFSETS_TOPIC))
+        let members_unconverged = || {
+            let reason = self.client.members.lack();
+            reason.filter(|_| !self.books.is_void(OFFSETS_TOPIC))
         };
         self.lacks_replicas()
-            .or_else(lacks_members)
+            .or_else(members_unconverged)
             .or_else(|| (!self.is_all_written()).then(|| "not every partition is written".to_owned()))
     }
 
@@ -362,22 +366,23 @@ impl World {
                     continue;
                 }
                 if state.isr.len() < state.replicas.len() || state.leader < 0 || state.is_reassigning() {
-                    return Some(format!("{}-{index} is not whole: {state:?}", topic.name));
+                    return Some(format!("{}-{index} is not fully replicated: {state:?}", topic.name));
                 }
 
                 let mut ends = Vec::new();
                 for node in self.nodes.iter().filter(|node| state.replicas.contains(&node.id)) {
                     let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
-                    let Some(partition) = broker.and_then(|it| it.partitions.find(&topic.name, *index))
+                    let Some(partition) =
+                        broker.and_then(|broker| broker.partitions.find(&topic.name, *index))
                     else {
                         return Some(format!("{}-{index} is not on {}", topic.name, node.id));
                     };
 
-                    let lies = partition.directory().id();
-                    let is_told = state.directory_of(node.id) == Some(lies);
-                    if !is_told && self.settings.directories > 1 {
+                    let directory_id = partition.directory().id();
+                    let is_reported = state.directory_of(node.id) == Some(directory_id);
+                    if !is_reported && self.settings.directories > 1 {
                         return Some(format!(
-                            "{}-{index} on {} lies in {lies}: {state:?}",
+                            "{}-{index} on {} is stored in {directory_id}: {state:?}",
                             topic.name, node.id
                         ));
                     }

@@ -15,11 +15,14 @@ const STALL_MS: i64 = 2_400;
 
 impl World {
     /// Pauses the transaction coordinator, and moves its partition to another broker and back meanwhile.
-    pub(super) fn hand_over_and_back(&mut self, at: usize) -> Result<(), Violation> {
-        let id = self.nodes[at].id;
+    pub(super) fn hand_over_and_back(&mut self, node_index: usize) -> Result<(), Violation> {
+        let id = self.nodes[node_index].id;
         let Some(state) = self.books.truth.partition(TRANSACTIONS_TOPIC, 0) else { return Ok(()) };
         let Some(other) = state.isr.iter().copied().find(|other| *other != id) else { return Ok(()) };
-        if self.is_calm || state.leader != id || self.active() == Some(at) || self.client.hand_back.is_some()
+        if self.is_calm
+            || state.leader != id
+            || self.active() == Some(node_index)
+            || self.client.hand_back.is_some()
         {
             return Ok(());
         }
@@ -27,11 +30,11 @@ impl World {
         self.books.counters.handovers += 1;
         self.unplanned();
         let back_at = self.now + 200 + below(&mut self.rng, 500);
-        self.nodes[at].paused_until = self.nodes[at].paused_until.max(back_at + 400);
+        self.nodes[node_index].paused_until = self.nodes[node_index].paused_until.max(back_at + 400);
 
         // It finds both changes when it resumes, and applies only the newest image.
-        self.nodes[at].set_clock(self.now);
-        if let Some(broker) = self.nodes[at].up.as_mut().and_then(|up| up.broker.as_mut()) {
+        self.nodes[node_index].set_clock(self.now);
+        if let Some(broker) = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut()) {
             broker.apply_at = Some(clock::monotonic_ms() + back_at - self.now + 600);
         }
 
@@ -41,11 +44,15 @@ impl World {
 
     pub(super) fn hand_back(&mut self) -> Result<(), Violation> {
         let now = self.now;
-        self.client.hand_back.take_if(|(at, _)| *at <= now).map_or(Ok(()), |(_, id)| self.elect(id))
+        self.client
+            .hand_back
+            .take_if(|(node_index, _)| *node_index <= now)
+            .map_or(Ok(()), |(_, id)| self.elect(id))
     }
 
     fn elect(&mut self, leader: i32) -> Result<(), Violation> {
-        let Some(at) = self.active().filter(|at| self.nodes[*at].paused_until <= self.now) else {
+        let Some(at) = self.active().filter(|node_index| self.nodes[*node_index].paused_until <= self.now)
+        else {
             return Ok(());
         };
         let Some(up) = &self.nodes[at].up else { return Ok(()) };
@@ -58,7 +65,7 @@ impl World {
     pub(super) fn stall_quorum(&mut self) -> Result<(), Violation> {
         self.next_fault = self.now + STALL_MS + 3_000 + below(&mut self.rng, 2_000);
         let Some(active) = self.active() else { return Ok(()) };
-        for standby in (0..3).filter(|at| *at != active) {
+        for standby in (0..3).filter(|node_index| *node_index != active) {
             self.books.counters.pauses += 1;
             self.nodes[standby].paused_until = self.now + STALL_MS;
         }
@@ -68,8 +75,10 @@ impl World {
     /// No broker that runs without a pause is fenced, once it has served.
     pub(super) fn check_not_fenced(&mut self) -> Result<(), Violation> {
         let brokers = self.books.truth.cluster.brokers.iter();
-        let unfenced: BTreeSet<i32> =
-            brokers.filter(|(id, it)| **id > self.settings.voters && !it.fenced).map(|(id, _)| *id).collect();
+        let unfenced: BTreeSet<i32> = brokers
+            .filter(|(id, broker)| **id > self.settings.voters && !broker.fenced)
+            .map(|(id, _)| *id)
+            .collect();
         let before = std::mem::replace(&mut self.client.unfenced, unfenced);
         let fenced: Vec<_> = before.difference(&self.client.unfenced).collect();
         ensure(fenced.is_empty(), || format!("the healthy brokers {fenced:?} are fenced"))

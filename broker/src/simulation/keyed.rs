@@ -20,8 +20,8 @@ impl World {
     /// Writes values or tombstones for random keys to the current leader.
     pub(super) fn produce_keyed(&mut self) -> Result<(), Violation> {
         let leader = self.books.truth.partition(KEYED, 0).map_or(-1, |state| state.leader);
-        let Some(at) = self.nodes.iter().position(|node| node.id == leader) else { return Ok(()) };
-        let node = &self.nodes[at];
+        let Some(node_index) = self.nodes.iter().position(|node| node.id == leader) else { return Ok(()) };
+        let node = &self.nodes[node_index];
         if node.paused_until > self.now {
             return Ok(());
         }
@@ -41,7 +41,7 @@ impl World {
 
         let written = partition.append(batch.build(), Origin::Client, RequiredAcks::Leader, clock::now());
         self.trace.note(self.now, &[17, leader.into()], || format!("{KEYED} on {leader}: {written:?}"));
-        self.touch(at)
+        self.touch(node_index)
     }
 }
 
@@ -57,8 +57,8 @@ pub(super) fn check_cleaned(node: i32, partition: &Partition) -> Result<(), Viol
             ensure(is_new, || {
                 let name = partition.name();
                 let key = &record.key;
-                let at = record.offset;
-                format!("{name} on {node} is clean up to {cleaned}, and has {key:?} again at {at}")
+                let offset = record.offset;
+                format!("{name} on {node} is clean up to {cleaned}, and has {key:?} again at {offset}")
             })?;
         }
     }

@@ -88,22 +88,22 @@ struct PendingRequest {
 
 impl Members {
     fn fill(&mut self) {
-        let group = |at: usize| Str::from(format!("m{}", at % GROUPS));
-        let seat = |at: usize| Seat {
-            group: group(at),
+        let group = |slot_index: usize| Str::from(format!("m{}", slot_index % GROUPS));
+        let slot = |slot_index: usize| Seat {
+            group: group(slot_index),
             is_taken: false,
             next_at: 0,
             asking: 0,
             member: Member::default(),
         };
-        self.seats = (0..GROUPS * MEMBERS).map(seat).collect();
+        self.seats = (0..GROUPS * MEMBERS).map(slot).collect();
     }
 
     /// Returns the reason if a group has not converged. All its members must be assigned in the same
     /// generation.
     pub(super) fn lack(&self) -> Option<String> {
         let mut generations = BTreeMap::new();
-        for seat in self.seats.iter().filter(|seat| seat.is_taken) {
+        for seat in self.seats.iter().filter(|slot| slot.is_taken) {
             let group = &seat.group;
             let member = &seat.member;
             if !matches!(member.standing, Standing::Assigned) {
@@ -129,30 +129,30 @@ impl World {
             self.client.members.fill();
         }
 
-        for seat in 0..self.client.members.seats.len() {
-            if self.client.members.seats[seat].next_at <= self.now {
-                self.member_acts(seat)?;
+        for slot in 0..self.client.members.seats.len() {
+            if self.client.members.seats[slot].next_at <= self.now {
+                self.member_acts(slot)?;
             }
         }
         Ok(())
     }
 
-    fn member_acts(&mut self, at: usize) -> Result<(), Violation> {
+    fn member_acts(&mut self, slot_index: usize) -> Result<(), Violation> {
         let chance = self.rng.below(100);
         let next_at = self.now + 200 + below(&mut self.rng, 1_500);
         let faulty = self.faulty;
-        let seat = &mut self.client.members.seats[at];
-        seat.next_at = next_at;
-        if !seat.is_taken {
-            seat.is_taken = faulty && chance < 40;
-            (seat.member, seat.asking) = (Member::default(), 0);
+        let slot = &mut self.client.members.seats[slot_index];
+        slot.next_at = next_at;
+        if !slot.is_taken {
+            slot.is_taken = faulty && chance < 40;
+            (slot.member, slot.asking) = (Member::default(), 0);
             return Ok(());
         }
 
-        let what = match &seat.member.standing {
+        let request = match &slot.member.standing {
             // The member crashes without sending LeaveGroup.
             _ if faulty && chance < 3 => {
-                seat.is_taken = false;
+                slot.is_taken = false;
                 self.books.counters.member_deaths += 1;
                 return Ok(());
             }
@@ -160,7 +160,7 @@ impl World {
             Standing::Joined(_) => MemberRequest::Sync,
             Standing::Assigned if faulty && chance < 6 => MemberRequest::Leave,
             Standing::Assigned if chance < 40 => {
-                let next = self.client.offsets.entry(seat.group.clone()).or_insert(0);
+                let next = self.client.offsets.entry(slot.group.clone()).or_insert(0);
                 *next += 1;
                 MemberRequest::Commit(*next)
             }
@@ -171,104 +171,110 @@ impl World {
         let any = self.up_and_running();
         let chosen = self.nodes.iter().position(|node| node.id == leader).filter(|_| !self.rng.one_in(5));
         match chosen.or(any) {
-            Some(node) => self.member_asks(at, node, what),
+            Some(node) => self.member_asks(slot_index, node, request),
             None => Ok(()),
         }
     }
 
-    fn member_asks(&mut self, at: usize, node_at: usize, what: MemberRequest) -> Result<(), Violation> {
+    fn member_asks(
+        &mut self,
+        slot_index: usize,
+        node_index: usize,
+        request: MemberRequest,
+    ) -> Result<(), Violation> {
         let now = self.now;
         let members = &mut self.client.members;
         members.named += 1;
-        let seat = &mut members.seats[at];
+        let slot = &mut members.seats[slot_index];
         let number = members.named;
 
-        let node = &mut self.nodes[node_at];
+        let node = &mut self.nodes[node_index];
         node.set_clock(now);
         let Some(broker) = running(node, now) else { return Ok(()) };
-        let Some(leader_epoch) = broker.groups.leader_epoch(&seat.group) else { return Ok(()) };
+        let Some(leader_epoch) = broker.groups.leader_epoch(&slot.group) else { return Ok(()) };
 
-        let answer = seat.ask(&mut broker.groups, &what, number);
-        seat.asking = number;
-        if matches!(what, MemberRequest::Join | MemberRequest::Sync) {
-            seat.next_at = now + RESPONSE_TIMEOUT_MS;
+        let response = slot.ask(&mut broker.groups, &request, number);
+        slot.asking = number;
+        if matches!(request, MemberRequest::Join | MemberRequest::Sync) {
+            slot.next_at = now + RESPONSE_TIMEOUT_MS;
         }
-        if matches!(what, MemberRequest::Leave) {
-            seat.is_taken = false;
+        if matches!(request, MemberRequest::Leave) {
+            slot.is_taken = false;
         }
 
         let id = node.id;
-        let life = node.life;
+        let incarnation = node.life;
         let until = now + RESPONSE_TIMEOUT_MS;
         members.asked.push(PendingRequest {
-            seat: at,
+            seat: slot_index,
             number,
             node: id,
-            life,
+            life: incarnation,
             leader_epoch,
             until,
-            what,
-            answer,
+            what: request,
+            answer: response,
         });
-        self.touch(node_at)
+        self.touch(node_index)
     }
 
     /// Polls the members' pending requests to a node, and handles the completed ones.
-    pub(super) fn members_hear(&mut self, at: usize) -> Result<(), Violation> {
-        let id = self.nodes[at].id;
-        let life = self.nodes[at].life;
-        let is_up = self.nodes[at].up.is_some();
+    pub(super) fn members_hear(&mut self, node_index: usize) -> Result<(), Violation> {
+        let id = self.nodes[node_index].id;
+        let incarnation = self.nodes[node_index].life;
+        let is_up = self.nodes[node_index].up.is_some();
 
         let mut next = 0;
-        while let Some(asked) = self.client.members.asked.get_mut(next) {
-            let is_lost = asked.until < self.now || (asked.node == id && (asked.life != life || !is_up));
-            let answer = match is_lost {
+        while let Some(pending) = self.client.members.asked.get_mut(next) {
+            let is_lost =
+                pending.until < self.now || (pending.node == id && (pending.life != incarnation || !is_up));
+            let response = match is_lost {
                 true => None,
-                false if asked.node != id => {
+                false if pending.node != id => {
                     next += 1;
                     continue;
                 }
-                false => match heard(&mut asked.answer) {
+                false => match heard(&mut pending.answer) {
                     None => {
                         next += 1;
                         continue;
                     }
-                    answer => answer,
+                    response => response,
                 },
             };
 
-            let asked = self.client.members.asked.swap_remove(next);
-            self.member_hears(&asked, answer)?;
+            let pending = self.client.members.asked.swap_remove(next);
+            self.member_hears(&pending, response)?;
         }
         Ok(())
     }
 
     fn member_hears(
         &mut self,
-        asked: &PendingRequest,
-        answer: Option<Result<Heard, ErrorCode>>,
+        pending: &PendingRequest,
+        response: Option<Result<Heard, ErrorCode>>,
     ) -> Result<(), Violation> {
         let now = self.now;
-        let seat = &mut self.client.members.seats[asked.seat];
-        let is_current = seat.is_taken && seat.asking == asked.number;
+        let slot = &mut self.client.members.seats[pending.seat];
+        let is_current = slot.is_taken && slot.asking == pending.number;
         if is_current {
-            seat.next_at = seat.next_at.min(now + 50 + below(&mut self.rng, 400));
+            slot.next_at = slot.next_at.min(now + 50 + below(&mut self.rng, 400));
         }
 
-        let group = seat.group.clone();
-        let Some(answer) = answer else { return Ok(()) };
-        let error = match &answer {
-            Ok(Heard::Joined(Err(refused))) => Some(refused.error),
+        let group = slot.group.clone();
+        let Some(response) = response else { return Ok(()) };
+        let error = match &response {
+            Ok(Heard::Joined(Err(rejection))) => Some(rejection.error),
             other => other.as_ref().err().copied(),
         };
 
         if error.is_none() {
-            self.books.coordinates(asked.node, asked.leader_epoch)?;
+            self.books.coordinates(pending.node, pending.leader_epoch)?;
         }
-        if let (MemberRequest::Leave, None) = (&asked.what, error) {
+        if let (MemberRequest::Leave, None) = (&pending.what, error) {
             self.books.counters.departures += 1;
         }
-        if let (MemberRequest::Commit(offset), None) = (&asked.what, error) {
+        if let (MemberRequest::Commit(offset), None) = (&pending.what, error) {
             self.books.counters.member_commits += 1;
             self.check_commit(&group, *offset)?;
             self.books.committed(group, *offset);
@@ -279,20 +285,20 @@ impl World {
             return Ok(());
         }
 
-        match answer {
+        match response {
             Ok(Heard::Joined(Ok(joined))) => {
-                self.books.led(&group, asked.leader_epoch, &joined)?;
-                seat.member.join(joined);
+                self.books.led(&group, pending.leader_epoch, &joined)?;
+                slot.member.join(joined);
             }
-            Ok(Heard::Joined(Err(refused))) if refused.error == ErrorCode::MemberIdRequired => {
-                seat.member.id = refused.member_id;
+            Ok(Heard::Joined(Err(rejection))) if rejection.error == ErrorCode::MemberIdRequired => {
+                slot.member.id = rejection.member_id;
             }
             Ok(Heard::Synced(synced)) => {
-                seat.member.standing = Standing::Assigned;
-                let member = &seat.member;
+                slot.member.standing = Standing::Assigned;
+                let member = &slot.member;
                 self.books.assigned(&group, member.generation, &member.id, &synced.assignment)?;
             }
-            _ => seat.member.refused(error),
+            _ => slot.member.refused(error),
         }
         Ok(())
     }
@@ -310,7 +316,7 @@ impl Seat {
     fn ask(
         &self,
         groups: &mut SimulatedCoordinator<Shard>,
-        what: &MemberRequest,
+        request: &MemberRequest,
         number: u64,
     ) -> BoxFuture<'static, Result<Heard, ErrorCode>> {
         let group = self.group.clone();
@@ -318,36 +324,36 @@ impl Seat {
         let member_id = member.id.clone();
         let generation = member.generation;
 
-        let fates = match what {
+        let results = match request {
             MemberRequest::Join => {
                 let join = member.joining(number);
-                let answer =
-                    groups.ask(&self.group, move |it, turn, reply| it.join(&group, join, reply, turn));
-                return answer.map(|joined| joined.map(Heard::Joined)).boxed();
+                let response = groups
+                    .ask(&self.group, move |shard, context, reply| shard.join(&group, join, reply, context));
+                return response.map(|joined| joined.map(Heard::Joined)).boxed();
             }
             MemberRequest::Sync => {
                 let sync = member.syncing();
-                let answer =
-                    groups.ask(&self.group, move |it, turn, reply| it.sync(&group, sync, reply, turn));
-                return answer.map(|synced| synced.map(Heard::Synced)).boxed();
+                let response = groups
+                    .ask(&self.group, move |shard, context, reply| shard.sync(&group, sync, reply, context));
+                return response.map(|synced| synced.map(Heard::Synced)).boxed();
             }
-            MemberRequest::Heartbeat => groups.ask(&self.group, move |shard, turn, reply| {
+            MemberRequest::Heartbeat => groups.ask(&self.group, move |shard, context, reply| {
                 let from = Identity { member_id: &member_id, instance_id: None };
-                reply.send(shard.heartbeat(&group, from, generation, turn).map(|()| Vec::new()));
+                reply.send(shard.heartbeat(&group, from, generation, context).map(|()| Vec::new()));
             }),
-            MemberRequest::Leave => groups.ask(&self.group, move |shard, turn, reply| {
-                reply.send(Ok(shard.leave(&group, &[Leaving { member_id, instance_id: None }], turn)));
+            MemberRequest::Leave => groups.ask(&self.group, move |shard, context, reply| {
+                reply.send(Ok(shard.leave(&group, &[Leaving { member_id, instance_id: None }], context)));
             }),
             MemberRequest::Commit(offset) => {
                 let commit = member.committing(group, *offset);
-                groups.ask(&self.group, |shard, turn, reply| {
-                    let fates = shard.commit(commit, turn);
-                    turn.answer(reply, fates);
+                groups.ask(&self.group, |shard, context, reply| {
+                    let results = shard.commit(commit, context);
+                    context.answer(reply, results);
                 })
             }
         };
 
-        fates.map(|fates| only(fates).map(|()| Heard::Done)).boxed()
+        results.map(|results| only(results).map(|()| Heard::Done)).boxed()
     }
 }
 
@@ -391,7 +397,7 @@ impl Member {
     fn join(&mut self, joined: Joined) {
         self.id = joined.member_id;
         self.generation = joined.generation;
-        self.standing = Standing::Joined(joined.members.into_iter().map(|it| it.member_id).collect());
+        self.standing = Standing::Joined(joined.members.into_iter().map(|member| member.member_id).collect());
     }
 
     fn syncing(&self) -> Sync {
@@ -473,14 +479,14 @@ impl super::books::Books {
         }
 
         let text = String::from_utf8_lossy(found);
-        let maker = text.split('/').next().unwrap_or_default();
+        let assignor = text.split('/').next().unwrap_or_default();
         let known = self.generations.assigned.entry((group.clone(), generation)).or_insert_with(|| {
             self.counters.generations += 1;
-            Str::from(maker)
+            Str::from(assignor)
         });
 
-        let is_right = *found == who_assigned(known, generation, member);
-        ensure(is_right, || {
+        let is_expected = *found == who_assigned(known, generation, member);
+        ensure(is_expected, || {
             format!("{member} of {group} gets {text:?} in {generation}, which {known} has assigned")
         })
     }

@@ -204,10 +204,10 @@ impl Counters {
     }
 }
 
-fn run(seed: u64, broken: Broken) -> Result<Counters, String> {
+fn run(seed: u64, scenario: Broken) -> Result<Counters, String> {
     let printed = asked(SEED).is_some();
-    let run = || World::new(seed, broken, printed)?.run().map(|(counters, _)| counters);
-    match broken {
+    let run = || World::new(seed, scenario, printed)?.run().map(|(counters, _)| counters);
+    match scenario {
         Broken::MissAdding => breaking(Invariant::CountAdding, run),
         Broken::RememberCleaned => breaking_log(LogRule::ForgetCleaned, run),
         Broken::ForgetEpoch => breaking(Invariant::AskForEpoch, run),
@@ -216,7 +216,7 @@ fn run(seed: u64, broken: Broken) -> Result<Counters, String> {
 }
 
 #[test]
-fn a_cluster_loses_nothing_and_comes_together_again() {
+fn a_cluster_loses_no_data_and_converges() {
     if std::env::var("OTTLA_SIMULATION_LOG").is_ok() {
         drop(tracing_subscriber::fmt().with_writer(std::io::stdout).without_time().try_init());
     }
@@ -225,10 +225,10 @@ fn a_cluster_loses_nothing_and_comes_together_again() {
     let seeds = from_environment("OTTLA_SIMULATION", first, SCHEDULES);
     println!("seeds from {first} on");
 
-    let is_any = asked("OTTLA_SIMULATION_TRANSACTIONS").is_none();
+    let is_baseline = asked("OTTLA_SIMULATION_TRANSACTIONS").is_none();
     let began = Instant::now();
     let mut total = Counters::default();
-    let is_covered = |total: &Counters| seeds.len() < 50 || !is_any || total.all_happened();
+    let is_covered = |total: &Counters| seeds.len() < 50 || !is_baseline || total.all_happened();
 
     // A few hundred seeds can miss the rarest event by chance. The run then continues until it happens.
     let extra = (first..).skip(seeds.len()).take(1_500);
@@ -237,8 +237,8 @@ fn a_cluster_loses_nothing_and_comes_together_again() {
             break;
         }
 
-        let _told = Told(SEED, seed);
-        match run(seed, if is_any { Broken::Nothing } else { Broken::NoTransactionRule }) {
+        let _seed_guard = Told(SEED, seed);
+        match run(seed, if is_baseline { Broken::Nothing } else { Broken::NoTransactionRule }) {
             Ok(counters) => total.add(&counters),
             Err(violation) => panic!("{SEED}={seed}: {violation}"),
         }
@@ -252,12 +252,12 @@ fn a_cluster_loses_nothing_and_comes_together_again() {
 }
 
 /// Runs `schedules` seeds, unless the environment sets another number, and panics at the first violation.
-fn run_seeds(world: Broken, schedules: u64) -> Counters {
+fn run_seeds(scenario: Broken, schedules: u64) -> Counters {
     let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh);
     let mut total = Counters::default();
     for seed in from_environment("OTTLA_SIMULATION", first, schedules) {
-        let _told = Told(SEED, seed);
-        total.add(&run(seed, world).unwrap_or_else(|violation| panic!("{SEED}={seed}: {violation}")));
+        let _seed_guard = Told(SEED, seed);
+        total.add(&run(seed, scenario).unwrap_or_else(|violation| panic!("{SEED}={seed}: {violation}")));
     }
 
     println!("from seed {first} on: {total:?}");
@@ -272,7 +272,7 @@ fn slow_and_stalled_disks_lose_nothing_and_their_replicas_rejoin() {
 }
 
 #[test]
-fn share_groups_and_streams_groups_keep_their_promises() {
+fn share_groups_and_streams_groups_keep_their_invariants() {
     let total = run_seeds(Broken::NoSharingRule, SCHEDULES / 3);
     assert!(
         total.schedules < 10 || ![total.taken_tasks, total.finished_records, total.redeliveries].contains(&0)
@@ -280,84 +280,86 @@ fn share_groups_and_streams_groups_keep_their_promises() {
 }
 
 #[test]
-fn broken_rules_of_share_groups_and_streams_groups_are_noticed() {
+fn detects_injected_share_group_and_streams_group_bugs() {
     use Invariant::{AcknowledgeOwn, AwaitRevocation, AwaitTask, FenceShareLeader, LimitDeliveries};
-    for rule in [AwaitTask, AwaitRevocation, AcknowledgeOwn, LimitDeliveries, FenceShareLeader] {
-        found(&format!("{rule:?}"), |seed| {
-            let whole = || run(seed, Broken::NoSharingRule);
-            breaking(rule, whole)
-                .or_else(|violation| whole().map_or(Ok(Counters::default()), |_| Err(violation)))
+    for invariant in [AwaitTask, AwaitRevocation, AcknowledgeOwn, LimitDeliveries, FenceShareLeader] {
+        found(&format!("{invariant:?}"), |seed| {
+            let baseline = || run(seed, Broken::NoSharingRule);
+            breaking(invariant, baseline)
+                .or_else(|violation| baseline().map_or(Ok(Counters::default()), |_| Err(violation)))
         });
     }
 }
 
 #[test]
-fn a_seed_is_a_world() {
-    for (seed, world) in
+fn the_same_seed_produces_the_same_trace() {
+    for (seed, scenario) in
         (0..9).zip([Broken::Nothing, Broken::NoTransactionRule, Broken::NoSharingRule].repeat(3))
     {
-        let digest = || World::new(seed, world, false)?.run().map(|(_, digest)| digest);
-        let _told = Told(SEED, seed);
+        let digest = || World::new(seed, scenario, false)?.run().map(|(_, digest)| digest);
+        let _seed_guard = Told(SEED, seed);
         assert_eq!(digest(), digest());
     }
 }
 
 /// Asserts that some seed fails with the injected bug, and passes without it.
-fn found(what: &str, broken: impl Fn(u64) -> Result<Counters, String>) {
+fn found(bug: &str, run_with_bug: impl Fn(u64) -> Result<Counters, String>) {
     let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or(0);
-    let fails = |seed: u64| Some((seed, broken(seed).err()?)).filter(|_| run(seed, Broken::Nothing).is_ok());
+    let fails =
+        |seed: u64| Some((seed, run_with_bug(seed).err()?)).filter(|_| run(seed, Broken::Nothing).is_ok());
     let Some((seed, violation)) = (first..first + FOUND_WITHIN).find_map(fails) else {
-        panic!("{what} can be broken and nobody notices")
+        panic!("{bug} is not detected by any seed")
     };
-    println!("{what}: seed {seed}: {violation}");
+    println!("{bug}: seed {seed}: {violation}");
 }
 
 #[test]
-fn broken_rules_of_partitions_are_noticed() {
-    for broken in [Broken::AckAtOwnEnd, Broken::NoTruncation, Broken::CountUnsynced, Broken::MissAdding] {
-        found(&format!("{broken:?}"), |seed| run(seed, broken));
+fn detects_injected_replication_bugs() {
+    for scenario in [Broken::AckAtOwnEnd, Broken::NoTruncation, Broken::CountUnsynced, Broken::MissAdding] {
+        found(&format!("{scenario:?}"), |seed| run(seed, scenario));
     }
 }
 
 #[test]
-fn broken_rules_of_cleaned_logs_and_of_groups_are_noticed() {
-    for broken in [Broken::RememberCleaned, Broken::ForgetEpoch] {
-        found(&format!("{broken:?}"), |seed| run(seed, broken));
+fn detects_injected_compaction_and_offset_commit_bugs() {
+    for scenario in [Broken::RememberCleaned, Broken::ForgetEpoch] {
+        found(&format!("{scenario:?}"), |seed| run(seed, scenario));
     }
 }
 
 #[test]
-fn broken_rules_of_coordinators_are_noticed() {
-    for rule in [Invariant::AnswerReplicated, Invariant::UndoRefused] {
-        found(&format!("{rule:?}"), |seed| breaking(rule, || run(seed, Broken::Nothing)));
+fn detects_injected_coordinator_bugs() {
+    for invariant in [Invariant::AnswerReplicated, Invariant::UndoRefused] {
+        found(&format!("{invariant:?}"), |seed| breaking(invariant, || run(seed, Broken::Nothing)));
     }
 }
 
 /// Like `assert_detected`, with transactions and a consumer group. `run_with_bug` receives the baseline run.
 fn found_by_actors(
-    what: impl std::fmt::Debug,
-    broken: impl Fn(u64, &dyn Fn() -> Result<Counters, String>) -> Result<Counters, String>,
+    bug: impl std::fmt::Debug,
+    run_with_bug: impl Fn(u64, &dyn Fn() -> Result<Counters, String>) -> Result<Counters, String>,
 ) {
-    found(&format!("{what:?}"), |seed| {
-        let whole = || run(seed, Broken::NoTransactionRule);
-        broken(seed, &whole).or_else(|violation| whole().map_or(Ok(Counters::default()), |_| Err(violation)))
+    found(&format!("{bug:?}"), |seed| {
+        let baseline = || run(seed, Broken::NoTransactionRule);
+        run_with_bug(seed, &baseline)
+            .or_else(|violation| baseline().map_or(Ok(Counters::default()), |_| Err(violation)))
     });
 }
 
 #[test]
-fn broken_rules_of_transactions_are_noticed() {
-    for broken in Broken::OF_TRANSACTIONS {
-        found_by_actors(broken, |seed, _| run(seed, broken));
+fn detects_injected_transaction_bugs() {
+    for scenario in Broken::OF_TRANSACTIONS {
+        found_by_actors(scenario, |seed, _| run(seed, scenario));
     }
 
-    for rule in [
+    for invariant in [
         Invariant::ResumeMarkers,
         Invariant::RepeatMarkers,
         Invariant::MarkThroughGroups,
         Invariant::AbortOverdue,
         Invariant::SkipDeleted,
     ] {
-        found_by_actors(rule, |_, whole| breaking(rule, whole));
+        found_by_actors(invariant, |_, baseline| breaking(invariant, baseline));
     }
 }
 
@@ -397,8 +399,9 @@ fn every_point_of_a_backup_restores_consistently() {
 }
 
 #[test]
-fn broken_rules_of_backups_are_found_within_200_seeds() {
-    let find = |rule, symptoms: &[&str]| found_within_200_seeds(rule, Broken::NothingWithBackup, symptoms);
+fn detects_injected_backup_bugs_within_200_seeds() {
+    let find =
+        |invariant, symptoms: &[&str]| found_within_200_seeds(invariant, Broken::NothingWithBackup, symptoms);
     find(Invariant::HoldCoordinators, &["shows in", "has the offset"]);
     find(Invariant::SampleOffsetsFirst, &["is beyond the data"]);
     find(
@@ -409,56 +412,56 @@ fn broken_rules_of_backups_are_found_within_200_seeds() {
 }
 
 /// The violation must have one of the `symptoms`, so that an unrelated bug does not count.
-fn found_within_200_seeds(rule: Invariant, world: Broken, symptoms: &[&str]) {
+fn found_within_200_seeds(invariant: Invariant, scenario: Broken, symptoms: &[&str]) {
     let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or(0);
     let violation = |seed| {
-        let whole = || run(seed, world);
-        breaking(rule, whole).err().filter(|_| whole().is_ok()).map(|violation| (seed, violation))
+        let baseline = || run(seed, scenario);
+        breaking(invariant, baseline).err().filter(|_| baseline().is_ok()).map(|violation| (seed, violation))
     };
 
     let found = (first..first + 200).find_map(violation);
-    println!("{rule:?}: {found:?}");
+    println!("{invariant:?}: {found:?}");
 
-    let Some((_, violation)) = found else { panic!("no seed notices that {rule:?} is broken") };
-    assert!(symptoms.iter().any(|it| violation.contains(it)), "{violation}");
+    let Some((_, violation)) = found else { panic!("no seed notices that {invariant:?} is broken") };
+    assert!(symptoms.iter().any(|symptom| violation.contains(symptom)), "{violation}");
 }
 
 #[test]
 fn thirty_brokers_lose_nothing_and_a_stalled_quorum_fences_none() {
     let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh);
     for seed in from_environment("OTTLA_LARGE_SIMULATION", first, 10) {
-        for world in [Broken::NothingInLargeCluster, Broken::NothingWhileQuorumStalls] {
-            let outcome = run(seed, world);
-            assert!(outcome.is_ok(), "OTTLA_LARGE_SIMULATION_SEED={seed}, {world:?}: {outcome:?}");
+        for scenario in [Broken::NothingInLargeCluster, Broken::NothingWhileQuorumStalls] {
+            let outcome = run(seed, scenario);
+            assert!(outcome.is_ok(), "OTTLA_LARGE_SIMULATION_SEED={seed}, {scenario:?}: {outcome:?}");
         }
     }
 }
 
 #[test]
-fn replays_that_forget_transactions_are_noticed() {
-    for rule in [LogRule::SnapshotTransactions, LogRule::ReplayAborted] {
-        found_by_actors(rule, |_, whole| breaking_log(rule, whole));
+fn detects_log_recovery_that_loses_transaction_state() {
+    for invariant in [LogRule::SnapshotTransactions, LogRule::ReplayAborted] {
+        found_by_actors(invariant, |_, baseline| breaking_log(invariant, baseline));
     }
 }
 
 #[test]
-fn broken_rules_of_consumer_groups_are_noticed() {
-    for rule in [Invariant::AwaitRelease, Invariant::AwaitRevocation, Invariant::CommitOwn] {
-        found_by_actors(rule, |_, whole| breaking(rule, whole));
+fn detects_injected_consumer_group_bugs() {
+    for invariant in [Invariant::AwaitRelease, Invariant::AwaitRevocation, Invariant::CommitOwn] {
+        found_by_actors(invariant, |_, baseline| breaking(invariant, baseline));
     }
 }
 
 #[test]
-fn broken_rules_of_moves_between_directories_are_noticed() {
-    for rule in [Invariant::Fit, Invariant::CatchUp, Invariant::TellController] {
-        found(&format!("{rule:?}"), |seed| breaking(rule, || run(seed, Broken::Nothing)));
+fn detects_injected_log_directory_move_bugs() {
+    for invariant in [Invariant::Fit, Invariant::CatchUp, Invariant::TellController] {
+        found(&format!("{invariant:?}"), |seed| breaking(invariant, || run(seed, Broken::Nothing)));
     }
 }
 
 #[test]
-fn broken_rules_of_the_quorum_are_noticed() {
+fn detects_injected_quorum_bugs() {
     use QuorumRule::{AskMajority, CountFlushed, NewEpoch, RememberVotes, Truncate};
-    for rule in [RememberVotes, NewEpoch, CountFlushed, Truncate, AskMajority] {
-        found(&format!("{rule:?}"), |seed| breaking_quorum(rule, || run(seed, Broken::Nothing)));
+    for invariant in [RememberVotes, NewEpoch, CountFlushed, Truncate, AskMajority] {
+        found(&format!("{invariant:?}"), |seed| breaking_quorum(invariant, || run(seed, Broken::Nothing)));
     }
 }

@@ -86,10 +86,10 @@ pub(super) struct Served {
     pub(super) future: Pin<Box<dyn Future<Output = Reply> + Send>>,
 }
 
-fn directory(id: i32, at: usize, generation: u8) -> Uuid {
+fn directory(id: i32, disk_index: usize, generation: u8) -> Uuid {
     let mut bytes = [generation; 16];
     bytes[0] = u8::try_from(id).unwrap();
-    bytes[14] = u8::try_from(at).unwrap();
+    bytes[14] = u8::try_from(disk_index).unwrap();
     bytes[15] = 7;
     Uuid::from_bytes(bytes)
 }
@@ -99,7 +99,7 @@ pub(super) fn endpoint(id: i32) -> VoterEndpoint {
 }
 
 pub(super) fn node_of(host: &str) -> i32 {
-    host.strip_prefix("node-").and_then(|id| id.parse().ok()).expect("a node of this world")
+    host.strip_prefix("node-").and_then(|id| id.parse().ok()).expect("the host of a simulated node")
 }
 
 impl Node {
@@ -107,7 +107,7 @@ impl Node {
         let mut node = Self {
             id,
             clock: NodeClock::default(),
-            disks: (0..settings.directories).map(|at| LogDisk::new(id, at)).collect(),
+            disks: (0..settings.directories).map(|disk_index| LogDisk::new(id, disk_index)).collect(),
             life: 0,
             up: None,
             up_at: 0,
@@ -116,7 +116,7 @@ impl Node {
             full_until: 0,
             due: 0,
         };
-        (0..settings.directories).for_each(|at| node.format(settings, at, true));
+        (0..settings.directories).for_each(|disk_index| node.format(settings, disk_index, true));
         node
     }
 
@@ -136,26 +136,26 @@ impl Node {
 
     /// The indexes of the disks that have a directory for the partition.
     pub(super) fn disks_with(&self, name: &str) -> Vec<usize> {
-        let has = |at: &usize| self.disks[*at].has(name);
+        let has = |disk_index: &usize| self.disks[*disk_index].has(name);
         (0..self.disks.len()).filter(has).collect()
     }
 
     /// Replaces a disk with an empty one that has a new directory ID.
-    pub(super) fn replace_disk(&mut self, settings: &Settings, at: usize) {
-        let disk = &mut self.disks[at];
+    pub(super) fn replace_disk(&mut self, settings: &Settings, disk_index: usize) {
+        let disk = &mut self.disks[disk_index];
         disk.generation += 1;
-        disk.id = directory(self.id, at, disk.generation);
+        disk.id = directory(self.id, disk_index, disk.generation);
         disk.broken_until = 0;
-        self.format(settings, at, false);
+        self.format(settings, disk_index, false);
     }
 
     /// Creates an empty disk, formatted as by `kafka-storage format`.
-    fn format(&mut self, settings: &Settings, at: usize, first: bool) {
+    fn format(&mut self, settings: &Settings, disk_index: usize, first: bool) {
         let disk = FaultyDisk::in_memory();
-        let root = self.disks[at].path.clone();
-        self.disks[at].disk = disk.clone();
+        let root = self.disks[disk_index].path.clone();
+        self.disks[disk_index].disk = disk.clone();
         disk.create_dir_all(&root).unwrap();
-        if at > 0 {
+        if disk_index > 0 {
             return disk.settle();
         }
 
@@ -204,10 +204,11 @@ impl Node {
             previous_epoch,
         };
 
-        let of_controller =
+        let controller_settings =
             ControllerSettings { config: Arc::clone(&config), identity, links: NodeLinks::default() };
         let disk = Arc::new(self.disks[0].disk.clone());
-        let controller = SimulatedController::open(of_controller, disk).map_err(|error| error.to_string())?;
+        let controller =
+            SimulatedController::open(controller_settings, disk).map_err(|error| error.to_string())?;
 
         let seen = (-1, controller.quorum().next_offset());
         self.up = Some(Up {
@@ -251,17 +252,17 @@ impl Node {
     /// The log directories in the state that a starting broker would find.
     pub(super) fn log_directories(&self) -> Vec<Arc<LogDirectory>> {
         let failures = Arc::new(Notify::new());
-        let found = |of: &LogDisk| {
-            let disk: Arc<dyn Disk> = Arc::new(of.disk.clone());
-            let file_system = FileSystem::new(Arc::clone(&disk), &of.path, Some(0));
-            let path = of.path.clone();
+        let open = |log_disk: &LogDisk| {
+            let disk: Arc<dyn Disk> = Arc::new(log_disk.disk.clone());
+            let file_system = FileSystem::new(Arc::clone(&disk), &log_disk.path, Some(0));
+            let path = log_disk.path.clone();
             let failures = Arc::clone(&failures);
-            match of.is_broken() {
+            match log_disk.is_broken() {
                 true => LogDirectory::failed(path, disk, file_system, failures),
-                false => LogDirectory::new(path, of.id, disk, file_system, failures),
+                false => LogDirectory::new(path, log_disk.id, disk, file_system, failures),
             }
         };
-        self.disks.iter().map(found).collect()
+        self.disks.iter().map(open).collect()
     }
 
     fn config(&self, settings: &Settings) -> Config {
@@ -313,9 +314,13 @@ impl Node {
 }
 
 impl LogDisk {
-    fn new(id: i32, at: usize) -> Self {
-        let path = PathBuf::from(if at == 0 { format!("/node-{id}") } else { format!("/node-{id}-{at}") });
-        let id = directory(id, at, 1);
+    fn new(id: i32, disk_index: usize) -> Self {
+        let path = PathBuf::from(if disk_index == 0 {
+            format!("/node-{id}")
+        } else {
+            format!("/node-{id}-{disk_index}")
+        });
+        let id = directory(id, disk_index, 1);
         Self { disk: FaultyDisk::in_memory(), path, id, generation: 1, broken_until: 0 }
     }
 

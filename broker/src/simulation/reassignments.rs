@@ -35,19 +35,19 @@ impl World {
             return Ok(());
         };
 
-        let own = state.replicas.clone();
+        let current = state.replicas.clone();
         let is_alone = state.replicas.len() == 1;
         // Prefer a moment when a node is down, because a new replica on it keeps the reassignment pending.
-        let is_time = is_alone && self.nodes.iter().any(|node| node.up.is_none());
-        if !is_time && !self.rng.one_in(4) {
+        let may_stall = is_alone && self.nodes.iter().any(|node| node.up.is_none());
+        if !may_stall && !self.rng.one_in(4) {
             return Ok(());
         }
 
         let replicas = if is_alone {
-            let others = self.some_nodes().into_iter().filter(|id| !own.contains(id));
-            own.iter().copied().chain(others).collect()
+            let others = self.some_nodes().into_iter().filter(|id| !current.contains(id));
+            current.iter().copied().chain(others).collect()
         } else {
-            vec![own[self.rng.below(own.len())]]
+            vec![current[self.rng.below(current.len())]]
         };
         self.ask_for(GROWING, 0, Some(replicas))
     }
@@ -55,7 +55,7 @@ impl World {
     /// Changes `min.insync.replicas` of the growing topic.
     pub(super) fn change_minimum(&mut self) -> Result<(), Violation> {
         // With a min ISR of 1, ignoring the adding replicas would make no difference.
-        let Some(at) = self.active().filter(|_| self.settings.broken != Broken::MissAdding) else {
+        let Some(node_index) = self.active().filter(|_| self.settings.broken != Broken::MissAdding) else {
             return Ok(());
         };
 
@@ -74,13 +74,13 @@ impl World {
         };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
 
-        let Some(up) = &self.nodes[at].up else { return Ok(()) };
+        let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
         let handle = up.controller.handle().clone();
         let future = async move {
             drop(handle.incremental_alter_configs(request).await);
             Outcome::Nothing
         };
-        self.ask_controller(at, Box::pin(future))
+        self.ask_controller(node_index, Box::pin(future))
     }
 
     fn ask_for(
@@ -89,7 +89,7 @@ impl World {
         partition_index: i32,
         replicas: Option<Vec<i32>>,
     ) -> Result<(), Violation> {
-        let Some(at) = self.active() else { return Ok(()) };
+        let Some(node_index) = self.active() else { return Ok(()) };
         self.trace.note(self.now, &[16, partition_index.into()], || {
             format!("{name}-{partition_index} is to have the replicas {replicas:?}")
         });
@@ -99,24 +99,24 @@ impl World {
             ReassignableTopic { name: name.into(), partitions: vec![partition], ..Default::default() };
         let request = AlterPartitionReassignmentsRequest { topics: vec![topic], ..Default::default() };
 
-        let Some(up) = &self.nodes[at].up else { return Ok(()) };
+        let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
         let handle = up.controller.handle().clone();
         self.unplanned();
         let future = async move {
             drop(handle.alter_partition_reassignments(request).await);
             Outcome::Nothing
         };
-        self.ask_controller(at, Box::pin(future))
+        self.ask_controller(node_index, Box::pin(future))
     }
 
     /// Picks at least two nodes, usually three, in random order.
     fn some_nodes(&mut self) -> Vec<i32> {
-        let mut left: Vec<i32> = self.nodes.iter().map(|node| node.id).collect();
-        let count = if self.rng.one_in(3) { 2 + self.rng.below(left.len() - 1) } else { 3 };
-        let take = |_| {
-            let at = self.rng.below(left.len());
-            left.swap_remove(at)
+        let mut remaining: Vec<i32> = self.nodes.iter().map(|node| node.id).collect();
+        let count = if self.rng.one_in(3) { 2 + self.rng.below(remaining.len() - 1) } else { 3 };
+        let pick = |_| {
+            let index = self.rng.below(remaining.len());
+            remaining.swap_remove(index)
         };
-        (0..count).map(take).collect()
+        (0..count).map(pick).collect()
     }
 }

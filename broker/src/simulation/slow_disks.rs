@@ -68,12 +68,19 @@ impl SlowDisks {
     /// As [`Self::delay`], for work in one directory.
     pub(super) fn delay_in(&self, directory: Option<&Arc<LogDirectory>>, due: Millis) -> Millis {
         let both = self.fault.as_ref().zip(directory);
-        if both.is_some_and(|(fault, it)| Arc::ptr_eq(&fault.directory, it)) { self.delay(due) } else { due }
+        if both.is_some_and(|(fault, directory)| Arc::ptr_eq(&fault.directory, directory)) {
+            self.delay(due)
+        } else {
+            due
+        }
     }
 
     /// The earliest time for maintenance and metadata updates.
     pub(super) fn thaws_at(&self) -> Millis {
-        self.fault.as_ref().filter(|it| it.kind == FaultKind::Frozen).map_or(Millis(i64::MIN), |it| it.until)
+        self.fault
+            .as_ref()
+            .filter(|fault| fault.kind == FaultKind::Frozen)
+            .map_or(Millis(i64::MIN), |fault| fault.until)
     }
 
     pub(super) fn next_deadline(&self) -> Option<Millis> {
@@ -81,7 +88,7 @@ impl SlowDisks {
     }
 
     pub(super) fn are_settled(&self) -> bool {
-        self.fault.is_none() && self.handovers.values().all(|it| *it == Handover::Settled)
+        self.fault.is_none() && self.handovers.values().all(|handover| *handover == Handover::Settled)
     }
 
     /// A leader that was replaced during a stall acknowledges nothing with acks=1.
@@ -121,7 +128,7 @@ impl SlowDisks {
     }
 
     fn tick(&mut self, partitions: &ReplicaManager, now: Millis) -> Result<(), Violation> {
-        let Some(fault) = self.fault.as_mut().filter(|it| it.next_tick <= now) else { return Ok(()) };
+        let Some(fault) = self.fault.as_mut().filter(|fault| fault.next_tick <= now) else { return Ok(()) };
         fault.next_tick = now.plus(i64::try_from(STALL_TICK.as_millis()).unwrap());
 
         let is_over = fault.until <= now;
@@ -140,8 +147,8 @@ impl SlowDisks {
 }
 
 impl World {
-    pub(super) fn slow_down_disk(&mut self, at: usize) -> Result<(), Violation> {
-        let node = &mut self.nodes[at];
+    pub(super) fn slow_down_disk(&mut self, node_index: usize) -> Result<(), Violation> {
+        let node = &mut self.nodes[node_index];
         node.set_clock(self.now);
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
         if broker.engine.disks.fault.is_some() || node.paused_until > self.now {
@@ -165,15 +172,15 @@ impl World {
         let pending_write = Some(begin_write(Arc::clone(&directory)));
         broker.engine.disks.fault =
             Some(Fault { kind, directory, until: now.plus(lasts), next_tick: now, pending_write });
-        self.touch(at)
+        self.touch(node_index)
     }
 
     /// Takes the place of the node's disk watchdog.
-    pub(super) fn watch_disks(&mut self, at: usize) -> Result<(), Violation> {
-        self.record_handovers(at);
+    pub(super) fn watch_disks(&mut self, node_index: usize) -> Result<(), Violation> {
+        self.record_handovers(node_index);
 
-        let Some(up) = &mut self.nodes[at].up else { return Ok(()) };
-        let Some(broker) = up.broker.as_mut().filter(|it| !it.engine.disks.are_settled()) else {
+        let Some(up) = &mut self.nodes[node_index].up else { return Ok(()) };
+        let Some(broker) = up.broker.as_mut().filter(|broker| !broker.engine.disks.are_settled()) else {
             return Ok(());
         };
         broker.engine.disks.tick(&broker.partitions, clock::monotonic())?;
@@ -191,11 +198,13 @@ impl World {
         Ok(())
     }
 
-    fn record_handovers(&mut self, at: usize) {
-        let id = self.nodes[at].id;
+    fn record_handovers(&mut self, node_index: usize) {
+        let id = self.nodes[node_index].id;
         let truth = &self.books.truth;
         let counters = &mut self.books.counters;
-        let Some(broker) = self.nodes[at].up.as_mut().and_then(|up| up.broker.as_mut()) else { return };
+        let Some(broker) = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut()) else {
+            return;
+        };
         let disks = &mut broker.engine.disks;
         counters.fetches_during_slow_work += std::mem::take(&mut broker.engine.fetches_during_slow_work);
 

@@ -61,11 +61,11 @@ pub(super) fn wanted(settings: &Settings) -> Vec<Wanted> {
         id: [id; 16],
     };
 
-    let mut wanted =
+    let mut topics =
         vec![topic(TOPIC, PARTITIONS, 3, retention, TOPIC_ID), topic(OFFSETS_TOPIC, 1, 3, OFFSETS, 8)];
     match settings.further {
         Further::Nothing => {}
-        Further::Transactions => wanted.extend([
+        Further::Transactions => topics.extend([
             topic(
                 ATOMIC,
                 ATOMIC_PARTITIONS,
@@ -75,19 +75,19 @@ pub(super) fn wanted(settings: &Settings) -> Vec<Wanted> {
             ),
             topic(TRANSACTIONS_TOPIC, 1, 3, OFFSETS, 12),
         ]),
-        Further::Growing => wanted.push(topic(GROWING, 1, 1, &[], 9)),
-        Further::Compacted => wanted.push(topic(KEYED, 1, 2, COMPACTED, 10)),
+        Further::Growing => topics.push(topic(GROWING, 1, 1, &[], 9)),
+        Further::Compacted => topics.push(topic(KEYED, 1, 2, COMPACTED, 10)),
     }
 
     // Only half of the backup runs have this topic. It often has no leader, which makes restore points
     // partial.
     if settings.broken == Broken::NothingWithBackup && settings.patient {
-        wanted.push(topic(KEYED, 1, 2, COMPACTED, 10));
+        topics.push(topic(KEYED, 1, 2, COMPACTED, 10));
     }
     if settings.broken == Broken::NoSharingRule {
-        wanted.push(topic(SHARE_STATE_TOPIC, 1, 3, KEPT, 13));
+        topics.push(topic(SHARE_STATE_TOPIC, 1, 3, KEPT, 13));
     }
-    wanted
+    topics
 }
 
 /// The partitions of `t` or `atomic`, as topic ID and index.

@@ -61,43 +61,43 @@ pub(super) fn below(rng: &mut Rng, bound: usize) -> i64 {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, broken: Broken, printed: bool) -> Result<Self, Violation> {
+    pub(super) fn new(seed: u64, scenario: Broken, printed: bool) -> Result<Self, Violation> {
         let mut rng = Rng::new(seed);
-        let is_calm = rng.one_in(4) && broken == Broken::Nothing;
-        let stalls = broken == Broken::NothingWhileQuorumStalls;
-        let is_large = stalls || broken == Broken::NothingInLargeCluster;
+        let starts_fault_free = rng.one_in(4) && scenario == Broken::Nothing;
+        let stalls = scenario == Broken::NothingWhileQuorumStalls;
+        let is_large = stalls || scenario == Broken::NothingInLargeCluster;
         let nodes = if is_large { 30 } else { 3 + i32::from(rng.one_in(3)) };
-        let durable = broken == Broken::CountUnsynced || rng.one_in(2);
-        let elr = !rng.one_in(3) || broken == Broken::MissAdding;
-        let retains = rng.one_in(3);
+        let durable = scenario == Broken::CountUnsynced || rng.one_in(2);
+        let elr = !rng.one_in(3) || scenario == Broken::MissAdding;
+        let has_retention = rng.one_in(3);
         let directories = 1 + rng.below(3).min(1) + usize::from(rng.one_in(4));
-        let patient = rng.one_in(2);
-        let further = match (rng.below(4), broken) {
-            _ if broken.needs_transactions() => Further::Transactions,
+        let delays_shutdown = rng.one_in(2);
+        let extra_topic = match (rng.below(4), scenario) {
+            _ if scenario.needs_transactions() => Further::Transactions,
             (_, Broken::MissAdding) => Further::Growing,
             (_, Broken::RememberCleaned) => Further::Compacted,
             _ if stalls => Further::Nothing,
-            (0, _) if !is_calm => Further::Growing,
-            (1, _) if !is_calm => Further::Compacted,
+            (0, _) if !starts_fault_free => Further::Growing,
+            (1, _) if !starts_fault_free => Further::Compacted,
             (2, Broken::Nothing | Broken::NothingInLargeCluster | Broken::NothingWithSlowDisks) => {
                 Further::Transactions
             }
             _ => Further::Nothing,
         };
-        let cleans_markers = further == Further::Transactions && rng.one_in(2);
-        let is_upgraded = broken == Broken::NothingWhileCoordinatorMoves || !seed.is_multiple_of(3);
+        let cleans_markers = extra_topic == Further::Transactions && rng.one_in(2);
+        let is_upgraded = scenario == Broken::NothingWhileCoordinatorMoves || !seed.is_multiple_of(3);
 
         let settings = Settings {
             voters: 3,
             durable,
             elr,
-            retains,
-            patient,
+            retains: has_retention,
+            patient: delays_shutdown,
             directories,
-            further,
+            further: extra_topic,
             cleans_markers,
             transaction_version: if is_upgraded { 2 } else { 0 },
-            broken,
+            broken: scenario,
         };
 
         count_names(true);
@@ -106,22 +106,22 @@ impl World {
             now: 1_000,
             settings,
             network: Network::default(),
-            weather: if is_calm || stalls { Weather::FINE } else { ROUGH },
+            weather: if starts_fault_free || stalls { Weather::FINE } else { ROUGH },
             books: Books::new(&settings),
             client: Client::default(),
             trace: Trace::new(printed),
             faulty: true,
-            is_calm,
-            next_fault: if is_calm { 75_000 } else { 6_000 },
+            is_calm: starts_fault_free,
+            next_fault: if starts_fault_free { 75_000 } else { 6_000 },
             last_fault: 0,
             rng,
         };
 
-        for at in 0..world.nodes.len() {
+        for node_index in 0..world.nodes.len() {
             let drift = if world.rng.one_in(3) { below(&mut world.rng, 41) - 20 } else { 0 };
-            let wall_off = below(&mut world.rng, 20_000) - 10_000;
-            world.nodes[at].clock = NodeClock { drift, wall_off };
-            world.start(at)?;
+            let wall_offset = below(&mut world.rng, 20_000) - 10_000;
+            world.nodes[node_index].clock = NodeClock { drift, wall_off: wall_offset };
+            world.start(node_index)?;
         }
         Ok(world)
     }
@@ -144,15 +144,17 @@ impl World {
         }
 
         self.heal();
-        let healed = self.now + HEALED_MS;
-        let mut until = healed;
+        let deadline = self.now + HEALED_MS;
+        let mut until = deadline;
         loop {
             for _ in 0..20 {
                 self.step()?;
             }
 
-            if self.now >= healed && self.books.truth.partition(KEYED, 0).is_some_and(|it| it.leader < 0) {
-                until = healed + UNCLEAN_ELECTION_MS;
+            if self.now >= deadline
+                && self.books.truth.partition(KEYED, 0).is_some_and(|state| state.leader < 0)
+            {
+                until = deadline + UNCLEAN_ELECTION_MS;
             }
             match self
                 .sharing_lack()
@@ -162,7 +164,7 @@ impl World {
                 .or_else(|| self.backup_lack())
             {
                 None => return self.check_transactions(),
-                Some(lack) => ensure(self.now < until, || format!("does not come together: {lack}"))?,
+                Some(reason) => ensure(self.now < until, || format!("does not converge: {reason}"))?,
             }
         }
     }
@@ -176,30 +178,32 @@ impl World {
         next = self.nodes.iter().map(Node::next_at).fold(next, i64::min);
         self.now = next.max(self.now);
         self.books.counters.events += 1;
-        ensure(self.books.counters.events < MAX_EVENTS, || format!("time stands still at {}", self.now))?;
+        ensure(self.books.counters.events < MAX_EVENTS, || format!("time does not advance at {}", self.now))?;
 
-        if let Some((to, parcel)) = self.network.take(self.now) {
-            self.deliver(to, parcel)?;
+        if let Some((to, packet)) = self.network.take(self.now) {
+            self.deliver(to, packet)?;
             return if self.client.actors.have_begun() { self.let_actors_go_on() } else { Ok(()) };
         }
 
-        if let Some(at) = self.nodes.iter().position(|node| node.next_at() <= self.now) {
-            self.trace.note(self.now, &[1, self.nodes[at].id.into()], || format!("node {} wakes", at + 1));
-            let node = &mut self.nodes[at];
+        if let Some(node_index) = self.nodes.iter().position(|node| node.next_at() <= self.now) {
+            self.trace.note(self.now, &[1, self.nodes[node_index].id.into()], || {
+                format!("node {} wakes", node_index + 1)
+            });
+            let node = &mut self.nodes[node_index];
             node.set_clock(self.now);
             // The cleaner may clean another log while this one's disk is broken.
             let keyed = node.up.as_ref().and_then(|up| up.broker.as_ref()?.partitions.find(KEYED, 0));
-            let keyed = keyed.filter(|it| node.works(&it.directory()));
-            let Some(up) = &mut node.up else { return self.start(at) };
+            let keyed = keyed.filter(|partition| node.works(&partition.directory()));
+            let Some(up) = &mut node.up else { return self.start(node_index) };
             if let Some(broker) = &mut up.broker {
                 if broker.clean() {
                     self.books.counters.cleanings += 1;
                     keyed.map_or(Ok(()), |cleaned| check_cleaned(node.id, &cleaned))?;
                 }
                 let moved = broker.engine.run_background_tasks(2 + below(&mut self.rng, 30));
-                self.check_moved(at, moved)?;
+                self.check_moved(node_index, moved)?;
             }
-            return self.touch(at);
+            return self.touch(node_index);
         }
 
         if self.now >= self.client.next_at {
@@ -211,10 +215,10 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn start(&mut self, at: usize) -> Result<(), Violation> {
+    pub(super) fn start(&mut self, node_index: usize) -> Result<(), Violation> {
         let settings = self.settings;
         let now = self.now;
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[node_index];
         let id = node.id;
         self.books.started(id);
 
@@ -225,68 +229,68 @@ impl World {
         }
 
         self.trace.note(now, &[2, id.into()], || format!("node {id} starts"));
-        self.touch(at)
+        self.touch(node_index)
     }
 
     /// Runs a node's pending work, sends its messages, and checks the invariants.
-    pub(super) fn touch(&mut self, at: usize) -> Result<(), Violation> {
-        self.nodes[at].set_clock(self.now);
-        self.expire(at);
-        let Some(up) = &mut self.nodes[at].up else { return Ok(()) };
+    pub(super) fn touch(&mut self, node_index: usize) -> Result<(), Violation> {
+        self.nodes[node_index].set_clock(self.now);
+        self.expire(node_index);
+        let Some(up) = &mut self.nodes[node_index].up else { return Ok(()) };
 
         let mut replies = poll(&mut up.served);
         let stepped = up.controller.step();
         replies.extend(poll(&mut up.served));
         if let Err(error) = stepped {
-            let node = &self.nodes[at];
+            let node = &self.nodes[node_index];
             ensure(node.is_ailing(), || format!("node {}: {error}", node.id))?;
-            self.kill(at, false, 500);
+            self.kill(node_index, false, 500);
             return Ok(());
         }
 
-        self.send_requests_of_the_quorum(at);
+        self.send_requests_of_the_quorum(node_index);
         if self.settings.broken == Broken::NothingWithSlowDisks {
-            self.watch_disks(at)?;
+            self.watch_disks(node_index)?;
         }
-        self.join(at)?;
-        self.serve(at, &mut replies)?;
+        self.join(node_index)?;
+        self.serve(node_index, &mut replies)?;
 
         for (caller, vote, reply) in replies {
             if let (Some((epoch, candidate)), Reply::Quorum(response)) = (vote, &reply)
                 && grants(response)
             {
-                self.books.voted(self.nodes[at].key(), epoch, candidate)?;
+                self.books.voted(self.nodes[node_index].key(), epoch, candidate)?;
             }
-            self.answer(at, caller, reply);
+            self.answer(node_index, caller, reply);
         }
 
-        self.hear_back(at)?;
-        self.check(at)?;
+        self.hear_back(node_index)?;
+        self.check(node_index)?;
 
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[node_index];
         if let Some(up) = &node.up {
-            let by_calls = up.calls.values().map(|call| call.deadline).min().unwrap_or(i64::MAX);
-            node.due = node.clock.when(up.next_deadline()).max(self.now + 1).min(by_calls);
+            let call_deadline = up.calls.values().map(|call| call.deadline).min().unwrap_or(i64::MAX);
+            node.due = node.clock.when(up.next_deadline()).max(self.now + 1).min(call_deadline);
         }
         Ok(())
     }
 
-    fn send_requests_of_the_quorum(&mut self, at: usize) {
-        let Some(up) = &mut self.nodes[at].up else { return };
+    fn send_requests_of_the_quorum(&mut self, node_index: usize) {
+        let Some(up) = &mut self.nodes[node_index].up else { return };
         for (to, correlation, request) in up.controller.take_sent() {
             let is_snapshot = matches!(request, QuorumRequest::FetchSnapshot(_));
             self.books.counters.snapshots += u64::from(is_snapshot);
             let kind = Kind::Quorum { known_as: to.id, correlation };
-            self.ask(at, node_of(&to.host), kind, Question::Quorum(Box::new(request)));
+            self.ask(node_index, node_of(&to.host), kind, Question::Quorum(Box::new(request)));
         }
     }
 
     /// Runs the broker lifecycle: registration, heartbeats, startup and shutdown.
-    fn join(&mut self, at: usize) -> Result<(), Violation> {
+    fn join(&mut self, node_index: usize) -> Result<(), Violation> {
         let mono = clock::monotonic_ms();
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[node_index];
         let id = node.id;
-        let ailing = node.is_ailing();
+        let has_disk_fault = node.is_ailing();
         let directories = node.log_directories();
         let Some(up) = &mut node.up else { return Ok(()) };
 
@@ -306,23 +310,23 @@ impl World {
                     up.broker = Some(broker);
                 }
                 Err(error) => {
-                    ensure(ailing, || format!("node {id} cannot load: {error}"))?;
-                    self.kill(at, false, 500);
+                    ensure(has_disk_fault, || format!("node {id} cannot load: {error}"))?;
+                    self.kill(node_index, false, 500);
                     return Ok(());
                 }
             }
             up.wanted.serve = true;
             up.beat_at = mono;
-            return self.check_places(at);
+            return self.check_places(node_index);
         }
 
         if up.member.standing() == BrokerState::MayStop {
-            return self.leave(at);
+            return self.leave(node_index);
         }
         ensure(!matches!(up.member.standing(), BrokerState::Refused(_)), || format!("node {id} is refused"))?;
-        let is_over = up.member.standing() == BrokerState::Removed;
-        if is_over && self.now - *up.removed_since.get_or_insert(self.now) > REMOVED_MS {
-            self.kill(at, false, 100);
+        let is_removed = up.member.standing() == BrokerState::Removed;
+        if is_removed && self.now - *up.removed_since.get_or_insert(self.now) > REMOVED_MS {
+            self.kill(node_index, false, 100);
             return Ok(());
         }
 
@@ -330,40 +334,41 @@ impl World {
             return Ok(());
         }
         let leader = up.controller.handle().leader().borrow().id;
-        let Some(leader) = leader.filter(|_| !is_over) else {
-            up.beat_at = mono + if is_over { REMOVED_MS } else { 100 };
+        let Some(leader) = leader.filter(|_| !is_removed) else {
+            up.beat_at = mono + if is_removed { REMOVED_MS } else { 100 };
             return Ok(());
         };
 
         up.beating = true;
         up.wanted.insists = up.wanted.stop && up.insists_from <= self.now;
-        let (kind, question) = if epoch < 0 {
+        let (kind, rpc) = if epoch < 0 {
             (Kind::Register, Question::Register(Box::new(up.member.registration())))
         } else {
             let offset = up.broker.as_ref().map_or(-1, |broker| broker.image.offset());
-            let beat = up.member.heartbeat(&up.wanted, offset);
-            (Kind::Beat(up.wanted.clone()), Question::Beat(Box::new(beat)))
+            let heartbeat = up.member.heartbeat(&up.wanted, offset);
+            (Kind::Beat(up.wanted.clone()), Question::Beat(Box::new(heartbeat)))
         };
-        self.ask(at, leader, kind, question);
+        self.ask(node_index, leader, kind, rpc);
         Ok(())
     }
 
     /// Starts a controlled shutdown of the node's broker.
-    pub(super) fn tell_to_stop(&mut self, at: usize) {
-        let patience = if self.settings.patient { SHUTDOWN_TIMEOUT_MS } else { 0 };
-        let Some(up) = self.nodes[at].up.as_mut().filter(|up| !up.wanted.stop) else { return };
-        (up.wanted.stop, up.beat_at, up.insists_from) = (true, 0, self.now + patience);
+    pub(super) fn tell_to_stop(&mut self, node_index: usize) {
+        let max_delay_ms = if self.settings.patient { SHUTDOWN_TIMEOUT_MS } else { 0 };
+        let Some(up) = self.nodes[node_index].up.as_mut().filter(|up| !up.wanted.stop) else { return };
+        (up.wanted.stop, up.beat_at, up.insists_from) = (true, 0, self.now + max_delay_ms);
     }
 
     /// Completes a controlled shutdown.
-    fn leave(&mut self, at: usize) -> Result<(), Violation> {
+    fn leave(&mut self, node_index: usize) -> Result<(), Violation> {
         let now = self.now;
-        let id = self.nodes[at].id;
-        let Some(up) = &mut self.nodes[at].up else { return Ok(()) };
+        let id = self.nodes[node_index].id;
+        let Some(up) = &mut self.nodes[node_index].up else { return Ok(()) };
         let since = *up.may_stop_since.get_or_insert(now);
         up.beat_at = clock::monotonic_ms() + 50;
-        let known = up.broker.as_ref().is_none_or(|broker| broker.image.active_broker(id).is_none());
-        if !known && now - since < 1_000 {
+        let has_seen_shutdown =
+            up.broker.as_ref().is_none_or(|broker| broker.image.active_broker(id).is_none());
+        if !has_seen_shutdown && now - since < 1_000 {
             return Ok(());
         }
 
@@ -371,72 +376,73 @@ impl World {
             broker.partitions.close(broker.epoch, 1, clock::now());
         }
         let resigned = up.controller.resign();
-        self.send_requests_of_the_quorum(at);
+        self.send_requests_of_the_quorum(node_index);
 
-        let down = 100 + below(&mut self.rng, 3_000);
-        let node = &mut self.nodes[at];
-        let ailing = node.is_ailing();
+        let downtime_ms = 100 + below(&mut self.rng, 3_000);
+        let node = &mut self.nodes[node_index];
+        let has_disk_fault = node.is_ailing();
         let Some(up) = node.up.take() else { return Ok(()) };
         let closed = resigned.and_then(|()| up.controller.close());
-        (node.up_at, node.due) = (now + down, i64::MAX);
+        (node.up_at, node.due) = (now + downtime_ms, i64::MAX);
 
         self.books.counters.stops += 1;
         self.trace.note(now, &[3, id.into()], || format!("node {id} has stopped"));
-        ensure(ailing || closed.is_ok(), || format!("node {id} does not close: {closed:?}"))
+        ensure(has_disk_fault || closed.is_ok(), || format!("node {id} does not close: {closed:?}"))
     }
 
     /// Runs the node's broker, sends its requests, and collects its responses.
-    fn serve(&mut self, at: usize, replies: &mut Vec<Answered>) -> Result<(), Violation> {
+    fn serve(&mut self, node_index: usize, replies: &mut Vec<Answered>) -> Result<(), Violation> {
         let is_late = self.rng.one_in(4) || self.settings.broken == Broken::ForgetEpoch;
         let late = if self.faulty && is_late { 3_000 } else { 15 };
-        let slow = (below(&mut self.rng, 30), 1 + below(&mut self.rng, 15), below(&mut self.rng, late));
+        let delays = (below(&mut self.rng, 30), 1 + below(&mut self.rng, 15), below(&mut self.rng, late));
 
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[node_index];
         let id = node.id;
-        let ailing = node.is_ailing();
+        let has_disk_fault = node.is_ailing();
         let Some(up) = &mut node.up else { return Ok(()) };
         let newest = up.controller.handle().image();
         let leader = up.controller.handle().leader().borrow().id;
         let Some(broker) = &mut up.broker else { return Ok(()) };
 
         let before = broker.image.offset();
-        let out = broker.turn(&newest, slow);
-        broker.fetch_violation.take().map_or(Ok(()), |it| Err(format!("node {id}: {it}")))?;
+        let out = broker.turn(&newest, delays);
+        broker.fetch_violation.take().map_or(Ok(()), |violation| Err(format!("node {id}: {violation}")))?;
 
         if let Some(failed) = broker.failed_directories() {
-            ensure(ailing, || format!("node {id} fences a directory"))?;
+            ensure(has_disk_fault, || format!("node {id} fences a directory"))?;
             broker.partitions.directories_failed();
-            let is_over = failed.iter().any(|directory| directory.path() == up.config.metadata_log_dir);
+            let is_fatal = failed.iter().any(|directory| directory.path() == up.config.metadata_log_dir);
             up.wanted.offline.extend(failed.iter().map(|directory| directory.id()));
             up.beat_at = 0;
-            if is_over {
-                self.kill(at, false, 500);
+            if is_fatal {
+                self.kill(node_index, false, 500);
                 return Ok(());
             }
         }
 
         self.books.counters.truncations += std::mem::take(&mut broker.engine.truncations);
         self.books.counters.cleaned_cuts += u64::from(broker.was_cut_below_clean());
-        let leaving = |it: &ottla_quorum::image::BrokerImage| it.in_controlled_shutdown && !it.fenced;
-        if broker.image.offset() != before && broker.image.cluster.brokers.values().any(|it| leaving(it)) {
+        let leaving = |peer: &ottla_quorum::image::BrokerImage| peer.in_controlled_shutdown && !peer.fenced;
+        if broker.image.offset() != before && broker.image.cluster.brokers.values().any(|peer| leaving(peer))
+        {
             up.beat_at = 0;
         }
 
         replies.extend(out.replies.into_iter().map(|(caller, reply)| (caller, None, reply)));
-        for (to, asker, question) in out.questions {
+        for (to, requester, rpc) in out.questions {
             match to.or(leader) {
-                Some(to) => self.ask(at, to, Kind::Broker(asker), question),
+                Some(to) => self.ask(node_index, to, Kind::Broker(requester), rpc),
                 None => {
-                    let broker = self.nodes[at].up.as_mut().and_then(|up| up.broker.as_mut());
-                    broker.unwrap().engine.answered(asker, None);
+                    let broker = self.nodes[node_index].up.as_mut().and_then(|up| up.broker.as_mut());
+                    broker.unwrap().engine.answered(requester, None);
                 }
             }
         }
         Ok(())
     }
 
-    fn check_moved(&mut self, at: usize, moved: Vec<Moved>) -> Result<(), Violation> {
-        let id = self.nodes[at].id;
+    fn check_moved(&mut self, node_index: usize, moved: Vec<Moved>) -> Result<(), Violation> {
+        let id = self.nodes[node_index].id;
         for Moved { name, before, after } in moved {
             self.books.counters.moves += 1;
             self.trace.note(self.now, &[14, id.into()], || format!("{name} has moved on {id}"));
@@ -444,89 +450,88 @@ impl World {
                 format!("{name} on {id} ended at {before}, and at {after} once moved")
             })?;
             self.books.looks_anew(id, &name);
-            self.check_places(at)?;
+            self.check_places(node_index)?;
         }
         Ok(())
     }
 
-    fn ask(&mut self, at: usize, to: i32, kind: Kind, question: Question) {
-        let node = &mut self.nodes[at];
+    fn ask(&mut self, node_index: usize, to: i32, kind: Kind, rpc: Question) {
+        let node = &mut self.nodes[node_index];
         let from = node.id;
-        let life = node.life;
+        let incarnation = node.life;
         let Some(up) = &mut node.up else { return };
         up.next_call += 1;
-        let caller = Caller { node: from, life, call: up.next_call };
-        up.calls.insert(up.next_call, Call { kind, to, deadline: self.now + question.patience() });
+        let caller = Caller { node: from, life: incarnation, call: up.next_call };
+        up.calls.insert(up.next_call, Call { kind, to, deadline: self.now + rpc.patience() });
 
-        let parcel = Parcel::Ask(caller, question);
+        let packet = Parcel::Ask(caller, rpc);
         if from == to {
-            self.network.post(self.now + 1, to, parcel);
+            self.network.post(self.now + 1, to, packet);
         } else {
-            let way = (from, to);
-            self.network.send_maybe_twice(&mut self.rng, &self.weather, self.now, way, parcel);
+            let link = (from, to);
+            self.network.send_maybe_twice(&mut self.rng, &self.weather, self.now, link, packet);
         }
     }
 
-    fn answer(&mut self, at: usize, caller: Caller, reply: Reply) {
-        let from = self.nodes[at].id;
+    fn answer(&mut self, node_index: usize, caller: Caller, reply: Reply) {
+        let from = self.nodes[node_index].id;
         let to = caller.node;
-        let parcel = Parcel::Answer(caller, reply);
+        let packet = Parcel::Answer(caller, reply);
         if from == to {
-            self.network.post(self.now + 1, to, parcel);
+            self.network.post(self.now + 1, to, packet);
         } else {
-            self.network.send(&mut self.rng, &self.weather, self.now, (from, to), parcel);
+            self.network.send(&mut self.rng, &self.weather, self.now, (from, to), packet);
         }
     }
 
-    fn deliver(&mut self, to: i32, parcel: Parcel) -> Result<(), Violation> {
-        let at = usize::try_from(to - 1).unwrap();
-        let node = &self.nodes[at];
+    fn deliver(&mut self, to: i32, packet: Parcel) -> Result<(), Violation> {
+        let node_index = usize::try_from(to - 1).unwrap();
+        let node = &self.nodes[node_index];
         if node.up.is_some() && node.paused_until > self.now {
-            self.network.post(node.paused_until, to, parcel);
+            self.network.post(node.paused_until, to, packet);
             return Ok(());
         }
 
         node.set_clock(self.now);
-        match parcel {
-            Parcel::Ask(caller, question) => {
+        match packet {
+            Parcel::Ask(caller, rpc) => {
                 let numbers = [4, to.into(), caller.node.into()];
-                self.trace
-                    .note(self.now, &numbers, || format!("{} asks {to}: {}", caller.node, question.name()));
+                self.trace.note(self.now, &numbers, || format!("{} asks {to}: {}", caller.node, rpc.name()));
                 if node.up.is_none() {
                     if !node.is_silent {
-                        self.answer(at, caller, Reply::Broken);
+                        self.answer(node_index, caller, Reply::Broken);
                     }
                     return Ok(());
                 }
-                self.take_question(at, caller, question);
+                self.take_question(node_index, caller, rpc);
             }
             Parcel::Answer(caller, reply) => {
                 self.trace.note(self.now, &[5, to.into()], || format!("{to} is answered"));
                 if caller.life == node.life {
-                    self.take_answer(at, caller.call, reply, Failure::Disconnected);
+                    self.take_answer(node_index, caller.call, reply, Failure::Disconnected);
                 }
             }
             Parcel::Gone(id, epoch) => {
-                let Some(up) = &mut self.nodes[at].up else { return Ok(()) };
+                let Some(up) = &mut self.nodes[node_index].up else { return Ok(()) };
                 let handle = up.controller.handle().clone();
                 let since = clock::monotonic_ms();
                 let future = async move {
                     drop(handle.broker_gone(id, epoch, since).await);
                     Reply::Broken
                 };
-                let nobody = Caller { node: to, life: 0, call: 0 };
-                up.served.push(Served { caller: nobody, vote: None, future: Box::pin(future) });
+                let no_caller = Caller { node: to, life: 0, call: 0 };
+                up.served.push(Served { caller: no_caller, vote: None, future: Box::pin(future) });
             }
         }
-        self.touch(at)
+        self.touch(node_index)
     }
 
-    fn take_question(&mut self, at: usize, caller: Caller, question: Question) {
-        let Some(up) = &mut self.nodes[at].up else { return };
+    fn take_question(&mut self, node_index: usize, caller: Caller, rpc: Question) {
+        let Some(up) = &mut self.nodes[node_index].up else { return };
         let handle = up.controller.handle().clone();
-        let vote = asked_vote(&question);
+        let vote = asked_vote(&rpc);
         let future: Pin<Box<dyn Future<Output = Reply> + Send>> =
-            match question {
+            match rpc {
                 Question::Quorum(request) => Box::pin(async move {
                     let response = handle.quorum_request(*request).await;
                     response.map_or(Reply::Broken, |response| Reply::Quorum(Box::new(response)))
@@ -547,27 +552,31 @@ impl World {
                     Reply::Placed(Box::new(handle.assign_replicas_to_dirs(*request).await))
                 }),
                 Question::Fetch(request) => {
-                    let Some(broker) = &mut up.broker else { return self.answer(at, caller, Reply::Broken) };
+                    let Some(broker) = &mut up.broker else {
+                        return self.answer(node_index, caller, Reply::Broken);
+                    };
                     if let Some(reply) = broker.serve(caller, *request) {
-                        self.answer(at, caller, reply);
+                        self.answer(node_index, caller, reply);
                     }
                     return;
                 }
                 Question::Bounds(both) => {
-                    let Some(broker) = &up.broker else { return self.answer(at, caller, Reply::Broken) };
+                    let Some(broker) = &up.broker else {
+                        return self.answer(node_index, caller, Reply::Broken);
+                    };
                     let bounds = both.map(|request| answers::list_offsets(&broker.partitions, &request));
-                    return self.answer(at, caller, Reply::Bounds(Box::new(bounds)));
+                    return self.answer(node_index, caller, Reply::Bounds(Box::new(bounds)));
                 }
             };
 
         up.served.push(Served { caller, vote, future });
     }
 
-    fn take_answer(&mut self, at: usize, call: u64, reply: Reply, failure: Failure) {
-        let Some(up) = &mut self.nodes[at].up else { return };
+    fn take_answer(&mut self, node_index: usize, call: u64, reply: Reply, failure: Failure) {
+        let Some(up) = &mut self.nodes[node_index].up else { return };
         let Some(Call { kind, .. }) = up.calls.remove(&call) else { return };
         let mono = Millis(clock::monotonic_ms());
-        let gone = || PeerError("gone".into());
+        let disconnected = || PeerError("gone".into());
         let reply = Some(reply).filter(|reply| !matches!(reply, Reply::Broken));
 
         match kind {
@@ -576,21 +585,21 @@ impl World {
                 _ => Inbound::Failed { from, correlation, failure },
             }),
             Kind::Register => {
-                let answer = match reply {
+                let result = match reply {
                     Some(Reply::Registered(response)) => Ok(*response),
-                    _ => Err(gone()),
+                    _ => Err(disconnected()),
                 };
-                let standing = up.member.registered(answer, &up.wanted, mono);
+                let state = up.member.registered(result, &up.wanted, mono);
                 up.beating = false;
-                up.beat_at = mono.0 + if standing == BrokerState::Unregistered { 100 } else { 20 };
+                up.beat_at = mono.0 + if state == BrokerState::Unregistered { 100 } else { 20 };
             }
             Kind::Beat(wanted) => {
-                let answer = match reply {
+                let result = match reply {
                     Some(Reply::Beaten(response)) => Ok(*response),
-                    _ => Err(gone()),
+                    _ => Err(disconnected()),
                 };
                 if let Some(broker) = &mut up.broker
-                    && let Ok(response) = &answer
+                    && let Ok(response) = &result
                 {
                     broker.engine.disks.heartbeat_answered(
                         &wanted,
@@ -600,33 +609,33 @@ impl World {
                 }
 
                 let others = up.member.others_serve(&up.controller.handle().image());
-                up.member.beaten(answer, Beat { wanted: &wanted, sent: mono, others }, mono);
+                up.member.beaten(result, Beat { wanted: &wanted, sent: mono, others }, mono);
                 up.beating = false;
                 let interval = std::time::Duration::from_millis(BEAT_MS.unsigned_abs());
                 let pause = up.member.pause(&up.wanted, interval).as_millis();
                 up.beat_at = mono.0 + i64::try_from(pause).unwrap();
             }
-            Kind::Broker(asker) => {
+            Kind::Broker(requester) => {
                 if let Some(broker) = &mut up.broker {
-                    broker.engine.answered(asker, reply);
+                    broker.engine.answered(requester, reply);
                 }
             }
         }
     }
 
     /// Fails the node's calls that have timed out.
-    fn expire(&mut self, at: usize) {
-        let Some(up) = &self.nodes[at].up else { return };
-        let over = up.calls.iter().filter(|(_, call)| call.deadline <= self.now).map(|(call, _)| *call);
-        for call in over.collect::<Vec<_>>() {
-            self.take_answer(at, call, Reply::Broken, Failure::TimedOut);
+    fn expire(&mut self, node_index: usize) {
+        let Some(up) = &self.nodes[node_index].up else { return };
+        let expired = up.calls.iter().filter(|(_, call)| call.deadline <= self.now).map(|(call, _)| *call);
+        for call in expired.collect::<Vec<_>>() {
+            self.take_answer(node_index, call, Reply::Broken, Failure::TimedOut);
         }
     }
 
     /// Checks that each hosted partition has exactly one complete log, in the directory that the broker
     /// reports.
-    fn check_places(&self, at: usize) -> Result<(), Violation> {
-        let node = &self.nodes[at];
+    fn check_places(&self, node_index: usize) -> Result<(), Violation> {
+        let node = &self.nodes[node_index];
         let Some(broker) = node.up.as_ref().and_then(|up| up.broker.as_ref()) else { return Ok(()) };
         for partition in broker.partitions.all() {
             let name = partition.name();
@@ -635,36 +644,36 @@ impl World {
                 continue;
             }
 
-            let places = node.disks_with(&name.to_string());
-            let is_right = places.iter().map(|at| &*node.disks[*at].path).eq([directory.path()]);
-            ensure(is_right, || {
-                format!("{name} on {}: logs on {places:?}, not in {}", node.id, directory.path().display())
+            let disks = node.disks_with(&name.to_string());
+            let is_expected = disks.iter().map(|disk| &*node.disks[*disk].path).eq([directory.path()]);
+            ensure(is_expected, || {
+                format!("{name} on {}: logs on {disks:?}, not in {}", node.id, directory.path().display())
             })?;
         }
         Ok(())
     }
 
-    fn check(&mut self, at: usize) -> Result<(), Violation> {
-        let node = &mut self.nodes[at];
+    fn check(&mut self, node_index: usize) -> Result<(), Violation> {
+        let node = &mut self.nodes[node_index];
         let Some(up) = &mut node.up else { return Ok(()) };
         let quorum = up.controller.quorum();
-        let books = &mut self.books;
+        let checker = &mut self.books;
         let end = quorum.next_offset();
-        books.counters.truncations += u64::from(end < up.seen.1);
-        let before = self.trace.is_printed().then(|| books.truth.clone());
-        up.seen = (books.check_quorum(node.id, quorum, up.seen.0)?, end);
-        if let Some(before) = before.filter(|before| before.offset() < books.truth.offset()) {
-            print_changes(&before, &books.truth);
+        checker.counters.truncations += u64::from(end < up.seen.1);
+        let before = self.trace.is_printed().then(|| checker.truth.clone());
+        up.seen = (checker.check_quorum(node.id, quorum, up.seen.0)?, end);
+        if let Some(before) = before.filter(|before| before.offset() < checker.truth.offset()) {
+            print_changes(&before, &checker.truth);
         }
 
-        let node = &self.nodes[at];
+        let node = &self.nodes[node_index];
         if let Some(broker) = node.up.as_ref().and_then(|up| up.broker.as_ref()) {
             let all = broker.partitions.all().into_iter();
             for partition in all.filter(|partition| node.works(&partition.directory())) {
-                books.check_partition(node.id, &partition)?;
+                checker.check_partition(node.id, &partition)?;
             }
         }
-        self.check_groups(at)
+        self.check_groups(node_index)
     }
 }
 
@@ -686,14 +695,14 @@ fn print_changes(old: &MetadataImage, new: &MetadataImage) {
 }
 
 /// Removes the completed requests, and returns their responses.
-fn poll(served: &mut Vec<Served>) -> Vec<Answered> {
+fn poll(inbound: &mut Vec<Served>) -> Vec<Answered> {
     let mut done = Vec::new();
-    let mut at = 0;
-    while let Some(waiting) = served.get_mut(at) {
+    let mut index = 0;
+    while let Some(waiting) = inbound.get_mut(index) {
         match waiting.future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Pending => at += 1,
+            Poll::Pending => index += 1,
             Poll::Ready(reply) => {
-                let Served { caller, vote, .. } = served.remove(at);
+                let Served { caller, vote, .. } = inbound.remove(index);
                 if caller.life > 0 {
                     done.push((caller, vote, reply));
                 }
@@ -703,8 +712,8 @@ fn poll(served: &mut Vec<Served>) -> Vec<Answered> {
     done
 }
 
-fn asked_vote(question: &Question) -> Option<(i32, ReplicaKey)> {
-    let Question::Quorum(request) = question else { return None };
+fn asked_vote(rpc: &Question) -> Option<(i32, ReplicaKey)> {
+    let Question::Quorum(request) = rpc else { return None };
     let QuorumRequest::Vote(request) = &**request else { return None };
     let partition = request.topics.first()?.partitions.first()?;
     let key = ReplicaKey::new(partition.replica_id, partition.replica_directory_id);

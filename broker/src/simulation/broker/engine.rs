@@ -78,11 +78,12 @@ impl Engine {
         config: &Config,
         partitions: &Arc<ReplicaManager>,
         image: &MetadataImage,
-        broken: Broken,
+        scenario: Broken,
     ) -> Self {
         let now = clock::monotonic();
-        let file_systems = partitions.directories().iter().map(|it| Arc::clone(it.file_system())).collect();
-        let running = |steps| RunningTask { steps, is_called: false, busy_until: now };
+        let file_systems =
+            partitions.directories().iter().map(|directory| Arc::clone(directory.file_system())).collect();
+        let running = |task| RunningTask { steps: task, is_called: false, busy_until: now };
         let mut engine = Self {
             partitions: Arc::clone(partitions),
             supervisor: Supervisor::new(config, Arc::clone(partitions)),
@@ -95,7 +96,7 @@ impl Engine {
                 .map(running)
                 .collect(),
             requests: 0,
-            broken,
+            broken: scenario,
             truncations: 0,
             fetches_during_slow_work: 0,
             disks: SlowDisks::default(),
@@ -108,51 +109,52 @@ impl Engine {
     /// Updates the loops after the replica manager has applied new metadata.
     pub(super) fn follow(&mut self, old: &MetadataImage, new: &MetadataImage) {
         let started = self.supervisor.apply(old, new);
-        self.fetchers.extend(started.into_iter().map(|steps| (steps, Waits::Nothing, Jobs::default())));
+        self.fetchers.extend(started.into_iter().map(|fetcher| (fetcher, Waits::Nothing, Jobs::default())));
         self.is_image_new = true;
     }
 
     /// Runs the loops that send requests to other nodes. `disk_latency` ranges from 1 to 15.
-    pub(super) fn turn(&mut self, image: &MetadataImage, epoch: i64, slow: i64) -> Vec<Asked> {
+    pub(super) fn turn(&mut self, image: &MetadataImage, epoch: i64, disk_latency: i64) -> Vec<Asked> {
         let now = clock::monotonic();
-        let mut asked = Vec::new();
-        for (mut steps, mut waits, mut jobs) in std::mem::take(&mut self.fetchers) {
-            while self.resume(&mut steps, &mut waits, &mut jobs, now) && !steps.orders.stop.is_cancelled() {
-                jobs.finished.drain(..).for_each(|positions| steps.worked(positions, now));
-                waits = self.turn_fetcher(&mut steps, &mut jobs, epoch, slow, &mut asked);
+        let mut requests = Vec::new();
+        for (mut fetcher, mut state, mut jobs) in std::mem::take(&mut self.fetchers) {
+            while self.resume(&mut fetcher, &mut state, &mut jobs, now) && !fetcher.orders.stop.is_cancelled()
+            {
+                jobs.finished.drain(..).for_each(|positions| fetcher.worked(positions, now));
+                state = self.turn_fetcher(&mut fetcher, &mut jobs, epoch, disk_latency, &mut requests);
             }
 
             // Work that has started on the blocking pool outlives its fetcher.
-            if !steps.orders.stop.is_cancelled() || matches!(waits, Waits::Disk(..)) {
-                self.fetchers.push((steps, waits, jobs));
+            if !fetcher.orders.stop.is_cancelled() || matches!(state, Waits::Disk(..)) {
+                self.fetchers.push((fetcher, state, jobs));
             } else if !jobs.running.is_empty() {
-                self.fetchers.push((steps, Waits::Stopped, jobs));
+                self.fetchers.push((fetcher, Waits::Stopped, jobs));
             }
         }
 
-        asked.extend(self.propose(epoch, now));
-        asked.extend(self.assign(image, epoch, now));
-        asked
+        requests.extend(self.propose(epoch, now));
+        requests.extend(self.assign(image, epoch, now));
+        requests
     }
 
     /// Whether the fetcher's wait is over.
-    fn resume(&mut self, steps: &mut FetchLoop, waits: &mut Waits, jobs: &mut Jobs, now: Millis) -> bool {
+    fn resume(&mut self, fetcher: &mut FetchLoop, state: &mut Waits, jobs: &mut Jobs, now: Millis) -> bool {
         let due = jobs.running.extract_if(.., |(_, until)| *until <= now);
         jobs.finished.extend(due.map(|(work, _)| self.change_logs(work)));
 
-        let is_woken = |steps: &FetchLoop| is_woken(steps.orders.given(), steps.next_deadline(), now);
-        match std::mem::take(waits) {
+        let is_woken = |fetcher: &FetchLoop| is_woken(fetcher.orders.given(), fetcher.next_deadline(), now);
+        match std::mem::take(state) {
             Waits::Nothing => {}
-            Waits::Signal if !jobs.finished.is_empty() || is_woken(steps) => {}
-            Waits::Fetch(_) if is_woken(steps) && steps.gives_up(now) => {}
-            Waits::Disk(work, until) if until <= now => steps.worked(self.change_logs(work), now),
-            still => *waits = still,
+            Waits::Signal if !jobs.finished.is_empty() || is_woken(fetcher) => {}
+            Waits::Fetch(_) if is_woken(fetcher) && fetcher.gives_up(now) => {}
+            Waits::Disk(work, until) if until <= now => fetcher.worked(self.change_logs(work), now),
+            unchanged => *state = unchanged,
         }
-        matches!(waits, Waits::Nothing)
+        matches!(state, Waits::Nothing)
     }
 
     fn change_logs(&mut self, work: LogWork) -> Positions {
-        self.truncations += answers::count(&work, |it| matches!(it, Action::Truncate { .. })) as u64;
+        self.truncations += answers::count(&work, |action| matches!(action, Action::Truncate { .. })) as u64;
         match self.broken {
             Broken::NoTruncation => answers::run_without_cuts(work, &self.partitions, clock::now()),
             _ => work.run(&self.partitions, clock::now()),
@@ -161,26 +163,28 @@ impl Engine {
 
     fn turn_fetcher(
         &mut self,
-        steps: &mut FetchLoop,
+        fetcher: &mut FetchLoop,
         jobs: &mut Jobs,
         epoch: i64,
-        slow: i64,
-        asked: &mut Vec<Asked>,
+        disk_latency: i64,
+        requests: &mut Vec<Asked>,
     ) -> Waits {
         let now = clock::monotonic();
         let number = self.requests;
-        let (question, waits) = match steps.turn(epoch, now) {
+        let (rpc, state) = match fetcher.turn(epoch, now) {
             Output::Fetch(request) => (Question::Fetch(Box::new(request)), Waits::Fetch(number)),
             Output::Bounds(both) => (Question::Bounds(Box::new(both)), Waits::Answer(number)),
             Output::Work(work) if work.may_block(&self.partitions) => {
-                let due = now.plus(if slow > 12 { slow } else { 0 });
-                return Waits::Disk(work, self.disks.delay_in(steps.directory.as_ref(), due));
+                let due = now.plus(if disk_latency > 12 { disk_latency } else { 0 });
+                return Waits::Disk(work, self.disks.delay_in(fetcher.directory.as_ref(), due));
             }
             Output::Work(work) => return Waits::Disk(work, now),
             Output::Background(work) => {
                 // Unequal durations let jobs overtake each other and the metadata.
-                let takes = if self.broken == Broken::NothingWithSlowDisks { slow * slow } else { 0 };
-                jobs.running.push((work, self.disks.delay_in(steps.directory.as_ref(), now.plus(takes))));
+                let duration_ms =
+                    if self.broken == Broken::NothingWithSlowDisks { disk_latency * disk_latency } else { 0 };
+                jobs.running
+                    .push((work, self.disks.delay_in(fetcher.directory.as_ref(), now.plus(duration_ms))));
                 return Waits::Nothing;
             }
             Output::Wait => return Waits::Signal,
@@ -188,28 +192,32 @@ impl Engine {
 
         self.requests += 1;
         self.fetches_during_slow_work += u64::from(!jobs.running.is_empty());
-        asked.push((Some(steps.leader), Asker::Fetcher(number), question));
-        waits
+        requests.push((Some(fetcher.leader), Asker::Fetcher(number), rpc));
+        state
     }
 
     fn propose(&mut self, epoch: i64, now: Millis) -> Option<Asked> {
-        let (steps, waits) = &mut self.proposer;
-        match waits {
+        let (proposer, state) = &mut self.proposer;
+        match state {
             Waits::Nothing => {}
             Waits::Signal
-                if is_woken(self.partitions.context().proposals.submitted(), steps.next_deadline(), now) => {}
+                if is_woken(
+                    self.partitions.context().proposals.submitted(),
+                    proposer.next_deadline(),
+                    now,
+                ) => {}
             _ => return None,
         }
 
-        *waits = Waits::Signal;
-        let request = steps.turn(epoch, now)?;
-        *waits = Waits::Answer(0);
+        *state = Waits::Signal;
+        let request = proposer.turn(epoch, now)?;
+        *state = Waits::Answer(0);
         Some((None, Asker::Proposer, Question::Isrs(Box::new(request(3)))))
     }
 
     fn assign(&mut self, image: &MetadataImage, epoch: i64, now: Millis) -> Option<Asked> {
-        let (steps, waits) = &mut self.assigner;
-        match (&waits, steps.next_deadline()) {
+        let (assigner, state) = &mut self.assigner;
+        match (&state, assigner.next_deadline()) {
             (Waits::Nothing, _) => {}
             (Waits::Signal, Some(deadline)) if deadline <= now => {}
             (Waits::Signal, None)
@@ -217,37 +225,42 @@ impl Engine {
             _ => return None,
         }
 
-        (*waits, self.is_image_new) = (Waits::Signal, false);
-        let request = steps.turn(&self.partitions, image, epoch)?;
-        *waits = Waits::Answer(0);
+        (*state, self.is_image_new) = (Waits::Signal, false);
+        let request = assigner.turn(&self.partitions, image, epoch)?;
+        *state = Waits::Answer(0);
         Some((None, Asker::Assigner, Question::Places(Box::new(request))))
     }
 
     /// Passes a response to the loop that sent the request. `None` means that the request failed.
-    pub(in crate::simulation) fn answered(&mut self, asker: Asker, reply: Option<Reply>) {
+    pub(in crate::simulation) fn answered(&mut self, requester: Asker, reply: Option<Reply>) {
         let now = clock::monotonic();
-        let gone = PeerError("gone".into());
-        match asker {
+        let disconnected = PeerError("gone".into());
+        match requester {
             Asker::Proposer => {
-                let answer = if let Some(Reply::Isrs(response)) = reply { Ok(*response) } else { Err(gone) };
-                self.proposer.0.answered(answer, now);
+                let result =
+                    if let Some(Reply::Isrs(response)) = reply { Ok(*response) } else { Err(disconnected) };
+                self.proposer.0.answered(result, now);
                 self.proposer.1 = Waits::Nothing;
             }
             Asker::Assigner => {
-                let answer =
-                    if let Some(Reply::Placed(response)) = reply { Ok(*response) } else { Err(gone) };
-                self.assigner.0.answered(answer, now);
+                let result =
+                    if let Some(Reply::Placed(response)) = reply { Ok(*response) } else { Err(disconnected) };
+                self.assigner.0.answered(result, now);
                 self.assigner.1 = Waits::Signal;
             }
             Asker::Fetcher(number) => {
-                let asks =
-                    |waits: &Waits| matches!(waits, Waits::Fetch(n) | Waits::Answer(n) if *n == number);
-                let Some((steps, waits, _)) = self.fetchers.iter_mut().find(|it| asks(&it.1)) else { return };
+                let awaits_response =
+                    |state: &Waits| matches!(state, Waits::Fetch(n) | Waits::Answer(n) if *n == number);
+                let Some((fetcher, waits, _)) =
+                    self.fetchers.iter_mut().find(|entry| awaits_response(&entry.1))
+                else {
+                    return;
+                };
                 match (std::mem::take(waits), reply) {
-                    (_, Some(Reply::Fetched(response))) => steps.fetched(Ok(*response), now),
-                    (_, Some(Reply::Bounds(response))) => steps.bounded(Ok(*response), now),
-                    (Waits::Fetch(_), _) => steps.fetched(Err(gone), now),
-                    _ => steps.bounded(Err(gone), now),
+                    (_, Some(Reply::Fetched(response))) => fetcher.fetched(Ok(*response), now),
+                    (_, Some(Reply::Bounds(response))) => fetcher.bounded(Ok(*response), now),
+                    (Waits::Fetch(_), _) => fetcher.fetched(Err(disconnected), now),
+                    _ => fetcher.bounded(Err(disconnected), now),
                 }
             }
         }
@@ -262,21 +275,21 @@ impl Engine {
 
     /// Runs the background tasks that are due. Each job takes `duration_ms`. This is a separate event,
     /// because the checker must see a record as committed before retention deletes it.
-    pub(in crate::simulation) fn run_background_tasks(&mut self, takes: i64) -> Vec<Moved> {
+    pub(in crate::simulation) fn run_background_tasks(&mut self, duration_ms: i64) -> Vec<Moved> {
         let now = clock::monotonic();
         if self.disks.thaws_at() > now {
             return Vec::new();
         }
 
         let moving = self.partitions.future_replicas().into_iter();
-        let moving: Vec<_> = moving.map(|it| (it.partition.log_end_offset(), it)).collect();
+        let moving: Vec<_> = moving.map(|replica| (replica.partition.log_end_offset(), replica)).collect();
 
         for task in self.background_tasks.iter_mut().filter(|task| task.due().is_some_and(|due| due <= now)) {
             task.is_called = false;
             if let Some(job) = task.steps.turn(now) {
                 job(clock::now());
                 task.steps.done(now);
-                task.busy_until = now.plus(takes);
+                task.busy_until = now.plus(duration_ms);
             }
             assert!(
                 task.due().is_none_or(|due| due > now),
@@ -285,19 +298,20 @@ impl Engine {
             );
         }
 
-        let moved =
-            moving.into_iter().filter(|(_, it)| Arc::ptr_eq(&it.partition.directory(), &it.directory));
-        let moved = moved.map(|(before, it)| Moved {
-            name: it.partition.name().clone(),
+        let moved = moving
+            .into_iter()
+            .filter(|(_, replica)| Arc::ptr_eq(&replica.partition.directory(), &replica.directory));
+        let moved = moved.map(|(before, replica)| Moved {
+            name: replica.partition.name().clone(),
             before,
-            after: it.partition.log_end_offset(),
+            after: replica.partition.log_end_offset(),
         });
         moved.collect()
     }
 
     /// The earliest deadline of any loop, in monotonic ms.
     pub(super) fn next_deadline(&self) -> i64 {
-        let of = |waits: &Waits, deadline| match waits {
+        let deadline_of = |state: &Waits, deadline| match state {
             Waits::Nothing => Some(Millis(0)),
             Waits::Signal | Waits::Fetch(_) => deadline,
             Waits::Answer(_) | Waits::Stopped => None,
@@ -306,9 +320,12 @@ impl Engine {
 
         let proposer = &self.proposer;
         let assigner = &self.assigner;
-        let fetchers = self.fetchers.iter().map(|(steps, waits, _)| of(waits, steps.next_deadline()));
-        let others =
-            [of(&proposer.1, proposer.0.next_deadline()), of(&assigner.1, assigner.0.next_deadline())];
+        let fetchers =
+            self.fetchers.iter().map(|(fetcher, state, _)| deadline_of(state, fetcher.next_deadline()));
+        let others = [
+            deadline_of(&proposer.1, proposer.0.next_deadline()),
+            deadline_of(&assigner.1, assigner.0.next_deadline()),
+        ];
         let jobs = self.fetchers.iter().flat_map(|(.., jobs)| &jobs.running).map(|(_, until)| Some(*until));
         let tasks = self.background_tasks.iter().map(|task| Some(task.due()?.max(self.disks.thaws_at())));
         let all = fetchers.chain(others).chain(jobs).chain(tasks).chain([self.disks.next_deadline()]);

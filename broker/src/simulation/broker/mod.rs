@@ -86,7 +86,7 @@ impl Broker {
         directories: Vec<Arc<LogDirectory>>,
         image: Arc<MetadataImage>,
         epoch: i64,
-        broken: Broken,
+        scenario: Broken,
     ) -> Result<Self, LogError> {
         let id = config.node_id;
         let work: Arc<Mutex<Vec<Work>>> = Arc::default();
@@ -116,7 +116,7 @@ impl Broker {
 
         let mut broker = Self {
             senders: Senders::new(config, &image, epoch.cast_unsigned(), states),
-            engine: Engine::start(config, &partitions, &image, broken),
+            engine: Engine::start(config, &partitions, &image, scenario),
             partitions,
             image: Arc::clone(&image),
             epoch,
@@ -147,8 +147,8 @@ impl Broker {
     pub(super) fn failed_directories(&mut self) -> Option<Vec<Arc<LogDirectory>>> {
         let all = self.partitions.directories().iter();
         let failed: Vec<_> = all.filter(|directory| directory.is_offline()).cloned().collect();
-        let is_more = std::mem::replace(&mut self.known_offline, failed.len()) < failed.len();
-        is_more.then_some(failed)
+        let has_new_failure = std::mem::replace(&mut self.known_offline, failed.len()) < failed.len();
+        has_new_failure.then_some(failed)
     }
 
     /// Moves a replica to `path`, which may be its current directory. Returns whether that canceled a move.
@@ -156,9 +156,9 @@ impl Broker {
         let path = path.display().to_string();
         let goes_elsewhere =
             |replica: &FutureReplica| replica.partition.name() == name && *replica.directory.path() != *path;
-        let ends = self.partitions.future_replicas().iter().any(goes_elsewhere);
+        let cancels_move = self.partitions.future_replicas().iter().any(goes_elsewhere);
         self.partitions.move_to(&self.image, name, &path, clock::now())?;
-        Ok(ends)
+        Ok(cancels_move)
     }
 
     /// Runs the log cleaner if it is due. Returns whether a log was cleaned.
@@ -184,13 +184,13 @@ impl Broker {
 
     /// Applies new metadata. The coordinators receive it after a delay, and their timers do not run until
     /// then.
-    fn apply(&mut self, new: Arc<MetadataImage>, late: i64) {
+    fn apply(&mut self, new: Arc<MetadataImage>, coordinator_delay_ms: i64) {
         self.partitions.apply(&self.image, &new, clock::now());
         self.engine.follow(&self.image, &new);
         self.senders.images.send_replace(Arc::clone(&new));
         self.image = new;
         if self.groups_at == i64::MAX {
-            self.groups_at = clock::monotonic_ms() + late;
+            self.groups_at = clock::monotonic_ms() + coordinator_delay_ms;
         }
     }
 
@@ -202,14 +202,14 @@ impl Broker {
 
     /// Runs all work that is due. `delays` are for applying metadata, disk work and notifying the
     /// coordinators.
-    pub(super) fn turn(&mut self, newest: &Arc<MetadataImage>, slow: (i64, i64, i64)) -> Out {
+    pub(super) fn turn(&mut self, newest: &Arc<MetadataImage>, delays: (i64, i64, i64)) -> Out {
         let mono = clock::monotonic_ms();
         if newest.offset() > self.image.offset() && self.apply_at.is_none() {
-            self.apply_at = Some((mono + slow.0).max(self.engine.disks.thaws_at().0));
+            self.apply_at = Some((mono + delays.0).max(self.engine.disks.thaws_at().0));
         }
         if self.apply_at.is_some_and(|at| at <= mono) {
             self.apply_at = None;
-            self.apply(Arc::clone(newest), slow.2);
+            self.apply(Arc::clone(newest), delays.2);
         }
 
         if self.partitions.space_returned().now_or_never().is_some() {
@@ -218,14 +218,14 @@ impl Broker {
             self.groups_at = mono;
         }
 
-        let questions = self.engine.turn(&self.image, self.epoch, slow.1);
+        let requests = self.engine.turn(&self.image, self.epoch, delays.1);
         if self.work_at.is_some_and(|at| at <= mono) {
             self.work_at = None;
             let work = std::mem::take(&mut *self.work.lock());
             work.into_iter().for_each(|work| work());
         }
         if self.work_at.is_none() && !self.work.lock().is_empty() {
-            self.work_at = Some(self.engine.disks.delay(Millis(mono + slow.1)).0);
+            self.work_at = Some(self.engine.disks.delay(Millis(mono + delays.1)).0);
         }
 
         if self.groups_at <= mono {
@@ -243,7 +243,7 @@ impl Broker {
         }
 
         self.engine.hear_calls();
-        Out { questions, replies: self.answer_parked(mono) }
+        Out { questions: requests, replies: self.answer_parked(mono) }
     }
 
     /// The time at which `run_due` next has work.
@@ -261,42 +261,44 @@ impl Broker {
     pub(super) fn serve(&mut self, caller: Caller, request: FetchRequest) -> Option<Reply> {
         let until = clock::monotonic_ms() + i64::from(request.max_wait_ms);
         match ServedFetch::begin(|key| self.find(key), &self.sessions, request, self.partitions.context()) {
-            Ok(asked) => self.answer_or_park(caller, asked, until),
-            Err(refusal) => Some(fetched(refusal)),
+            Ok(fetch) => self.answer_or_park(caller, fetch, until),
+            Err(rejection) => Some(fetched(rejection)),
         }
     }
 
-    fn answer_or_park(&mut self, caller: Caller, asked: ServedFetch, until: i64) -> Option<Reply> {
-        if let Some(missed) = asked.missed_change(|key| self.find(key)) {
+    fn answer_or_park(&mut self, caller: Caller, fetch: ServedFetch, until: i64) -> Option<Reply> {
+        if let Some(missed) = fetch.missed_change(|key| self.find(key)) {
             self.fetch_violation = Some(missed);
         }
 
-        let reading = asked.read();
-        if asked.pending.is_complete(&reading) || until <= clock::monotonic_ms() {
-            return Some(fetched(asked.finish(&self.sessions, reading)));
+        let reading = fetch.read();
+        if fetch.pending.is_complete(&reading) || until <= clock::monotonic_ms() {
+            return Some(fetched(fetch.finish(&self.sessions, reading)));
         }
 
-        let (waiter, _) = asked.pending.watch(&reading);
-        self.parked.push(Parked { caller, asked, until, waiter });
+        let (waiter, _) = fetch.pending.watch(&reading);
+        self.parked.push(Parked { caller, asked: fetch, until, waiter });
         None
     }
 
     /// Retries the parked fetches that were woken or have timed out.
     fn answer_parked(&mut self, mono: i64) -> Vec<(Caller, Reply)> {
         let mut replies = Vec::new();
-        for mut it in std::mem::take(&mut self.parked) {
-            let is_woken = it.waiter.woken().now_or_never().is_some();
-            if !is_woken && it.until > mono {
-                self.parked.push(it);
+        for mut parked in std::mem::take(&mut self.parked) {
+            let is_woken = parked.waiter.woken().now_or_never().is_some();
+            if !is_woken && parked.until > mono {
+                self.parked.push(parked);
                 continue;
             }
 
-            it.asked.pending.refresh(|key| self.find(key));
-            if !is_woken && it.asked.read().bytes > 0 && !it.asked.is_abandoned() {
+            parked.asked.pending.refresh(|key| self.find(key));
+            if !is_woken && parked.asked.read().bytes > 0 && !parked.asked.is_abandoned() {
                 self.fetch_violation = Some("a fetch with records to read was not woken".to_owned());
             }
-            replies
-                .extend(self.answer_or_park(it.caller, it.asked, it.until).map(|reply| (it.caller, reply)));
+            replies.extend(
+                self.answer_or_park(parked.caller, parked.asked, parked.until)
+                    .map(|reply| (parked.caller, reply)),
+            );
         }
         replies
     }

@@ -1,4 +1,5 @@
-//! `kafka-server-start` and `kafka-storage`. What writes to a node's directories is left to `ottla-broker`.
+//! `kafka-server-start` and `kafka-storage`. Commands that write to log directories delegate to
+//! `ottla-broker`.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -76,11 +77,13 @@ impl Tool for ServerStart {
         if !self.daemon {
             return Err(command.exec()).context(NO_BROKER);
         }
+
         let directory = PathBuf::from(std::env::var_os("LOG_DIR").unwrap_or_else(|| "logs".into()));
         let log = std::fs::create_dir_all(&directory)
             .and_then(|()| std::fs::File::create(directory.join("kafkaServer.out")));
         let log = log.with_context(|| format!("{} cannot be written: set LOG_DIR", directory.display()))?;
-        // In a group of its own, so that the terminal's Ctrl-C does not reach it.
+
+        // Use a separate process group, so that Ctrl-C in the terminal does not stop the broker.
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
         command.spawn().map(drop).context(NO_BROKER)
     }
@@ -115,14 +118,17 @@ fn info(file: PathBuf, out: Output) -> anyhow::Result<()> {
         ..Sources::default()
     };
     let config = Config::load(&sources)?.config;
+
     let mut directories: Vec<_> = config.log_dirs.iter().chain([&config.metadata_log_dir]).collect();
     directories.sort();
     directories.dedup();
+
     let mut identity = None;
     let mut problems = Vec::new();
     for directory in &directories {
         problems.extend(compare(directory, &mut identity).err().map(|problem| problem.to_string()));
     }
+
     let found: Vec<_> =
         directories.iter().filter(|it| it.is_dir()).map(|it| it.display().to_string()).collect();
     if !found.is_empty() {
@@ -139,6 +145,7 @@ fn info(file: PathBuf, out: Output) -> anyhow::Result<()> {
         ));
     }
     out.json(&json!({"directories": found, "metadata": identity, "problems": problems}));
+
     if !problems.is_empty() {
         out.text(format!("Found problem{}:\n  {}\n", plural(problems.len()), problems.join("\n  ")));
         bail!("some log directories have problems");
@@ -146,13 +153,14 @@ fn info(file: PathBuf, out: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads a directory's `meta.properties`. It must name the node that the `first` one names.
+/// Checks that a directory's `meta.properties` has the same cluster ID and node ID as the `first` one.
 fn compare(directory: &Path, first: &mut Option<BTreeMap<String, String>>) -> anyhow::Result<()> {
     let shown = directory.display();
     let file = directory.join("meta.properties");
     ensure!(directory.exists(), "{shown} does not exist");
     ensure!(directory.is_dir(), "{shown} is not a directory");
     ensure!(file.exists(), "{shown} is not formatted.");
+
     let own = Properties::of_file(Some(&file))?.0;
     let first = first.get_or_insert_with(|| own.clone());
     for what in ["cluster", "node"] {

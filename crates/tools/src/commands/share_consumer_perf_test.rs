@@ -37,7 +37,7 @@ pub struct ShareConsumerPerfTest {
     load: Load,
 }
 
-/// What was read until some time, which is in ms.
+/// Cumulative consumption at the time `at`, in milliseconds.
 #[derive(Debug, Clone, Copy, Default)]
 struct Tally {
     at: i64,
@@ -45,12 +45,12 @@ struct Tally {
     bytes: usize,
 }
 
-/// One member's part of the test.
+/// Runs one group member.
 struct Worker<'a> {
     test: &'a ShareConsumerPerfTest,
     number: u16,
     start: Tally,
-    /// The records of all members.
+    /// The number of records consumed by all members.
     total: &'a watch::Sender<u64>,
     out: Output,
 }
@@ -63,6 +63,7 @@ impl Tool for ShareConsumerPerfTest {
         if !self.load.hide_header {
             out.text(COLUMNS);
         }
+
         let start = Tally { at: java::now(), ..Tally::default() };
         let tallies = self.read(&properties, start, out)?;
         let sum = tallies.iter().fold(start, |sum, it| Tally {
@@ -70,6 +71,7 @@ impl Tool for ShareConsumerPerfTest {
             records: sum.records + it.records,
             bytes: sum.bytes + it.bytes,
         });
+
         for (number, tally) in (1..=self.threads).zip(tallies).filter(|_| self.show_consumer_stats) {
             let id = self.client_id(&properties, number);
             let opening = format!("Share consumer {number} having client id {id} consumption metrics- ");
@@ -87,7 +89,7 @@ impl ShareConsumerPerfTest {
         if self.threads == 1 { id.to_owned() } else { format!("{id}-{number}") }
     }
 
-    /// What each member has read.
+    /// Runs the members, and returns the totals of each.
     fn read(&self, properties: &Properties, start: Tally, out: Output) -> anyhow::Result<Vec<Tally>> {
         let total = &watch::Sender::new(0);
         thread::scope(|scope| {
@@ -98,11 +100,12 @@ impl ShareConsumerPerfTest {
                 let worker = Worker { test: self, number, start, total, out };
                 threads.push(thread::Builder::new().spawn_scoped(scope, move || worker.run(&own))?);
             }
+
             threads.into_iter().map(|it| it.join().map_err(|_| anyhow!("a thread has panicked"))?).collect()
         })
     }
 
-    /// Prints the rates between two tallies, of one member or of all.
+    /// Prints the rates between two snapshots, for one member or for all.
     fn show(&self, since: Tally, now: Tally, member: Option<u16>, (opening, end): (&str, &str), out: Output) {
         let mib = |bytes: usize| bytes as f64 / 1_048_576.0;
         let time = now.at - since.at;
@@ -110,6 +113,7 @@ impl ShareConsumerPerfTest {
             .map(|it| it * 1000.0 / time.max(1) as f64);
         let total = mib(now.bytes);
         let records = now.records;
+
         let json = json!({
             "time": now.at, "consumer": member, "mib": total, "mibPerSecond": mib_rate, "records": records,
             "recordsPerSecond": rate, "fetchMs": time,
@@ -134,7 +138,8 @@ impl Worker<'_> {
         })
     }
 
-    /// Reads until all members together have enough, or nothing comes in time. An answer is read to its end.
+    /// Consumes until the members together reach the record count, or `--timeout` expires. Always processes a
+    /// whole fetch response.
     async fn read(&self, consumer: &mut ShareConsumer) -> anyhow::Result<Tally> {
         let load = &self.test.load;
         let mut total = self.total.subscribe();
@@ -148,6 +153,7 @@ impl Worker<'_> {
                 () = sleep_until(last_record + Duration::from_millis(load.timeout.into())) => break,
                 polled = consumer.poll() => polled?.iter().for_each(Acknowledged::warn),
             }
+
             let before = tally.records;
             while let Some(it) = consumer.next()? {
                 consumer.acknowledge(&it, Verdict::Accept);
@@ -155,6 +161,7 @@ impl Worker<'_> {
                 tally.bytes +=
                     [it.record.key, it.record.value].iter().flatten().map(Bytes::len).sum::<usize>();
             }
+
             if tally.records > before {
                 self.total.send_modify(|total| *total += tally.records - before);
                 (last_record, tally.at) = (Instant::now(), java::now());
@@ -165,6 +172,7 @@ impl Worker<'_> {
                 }
             }
         }
+
         Ok(Tally { at: java::now(), ..tally })
     }
 }

@@ -38,6 +38,7 @@ impl Tool for ShareGroups {
         let verbs = &self.verbs;
         demand!(!verbs.delete_offsets || !verbs.topic.is_empty(), "--delete-offsets needs --topic");
         verbs.check(KIND)?;
+
         let client = &verbs.patient(self.brokers.client()?);
         match () {
             () if verbs.list => verbs.show_list(client, KIND, out).await,
@@ -58,6 +59,7 @@ impl ShareGroups {
         for id in verbs.chosen(client, KIND).await? {
             groups.push(client.share_group(&id).await?);
         }
+
         for group in &groups {
             if group.state == "Empty" && (verbs.members || verbs.state.is_some()) {
                 eprintln!("\nShare group '{}' has no active members.", group.id);
@@ -80,11 +82,13 @@ impl ShareGroups {
             ))
             .into());
         }
+
         let starts = if described.is_some() { client.share_starts(group).await? } else { BTreeMap::new() };
         let current: Offsets =
             starts.iter().filter_map(|(it, start)| Some((it.clone(), start.offset?))).collect();
         let partitions = verbs.scope(client, starts.into_keys().collect()).await?;
         let offsets = verbs.plan(client, group, &partitions, &current, out).await?;
+
         if verbs.reset.execute && !offsets.is_empty() {
             client.move_share_starts(group, &offsets).await?;
         }
@@ -96,6 +100,7 @@ impl ShareGroups {
         let mut topics: Vec<Str> = self.verbs.topic.iter().map(|it| it.as_str().into()).collect();
         topics.sort();
         topics.dedup();
+
         let mut outcomes = match client.delete_share_starts(group, &topics).await {
             Err(ClientError::Refused(refusal)) => {
                 complain(out, refusal.to_string())?;
@@ -104,6 +109,7 @@ impl ShareGroups {
             outcomes => outcomes?,
         };
         outcomes.sort_by(|one, other| one.0.cmp(&other.0));
+
         let mut rows = Vec::new();
         for (topic, outcome) in &outcomes {
             let error = outcome.as_ref().err().map(ToString::to_string);
@@ -114,6 +120,7 @@ impl ShareGroups {
             ]);
         }
         show(&table(&[grown("TOPIC", 15), fixed("STATUS", 0)], &rows), out);
+
         ensure!(
             out == Output::Text || outcomes.iter().all(|it| it.1.is_ok()),
             "failed to delete some offsets"
@@ -130,6 +137,7 @@ fn show_offsets(group: &str, starts: &BTreeMap<TopicPartition, ShareStart>, verb
     if starts.is_empty() {
         return out.text(format!("\nShare group '{group}' has no offset information."));
     }
+
     let columns = [
         grown("GROUP", 15),
         grown("TOPIC", 15),
@@ -138,6 +146,7 @@ fn show_offsets(group: &str, starts: &BTreeMap<TopicPartition, ShareStart>, verb
         fixed("START-OFFSET", 13),
         fixed("LAG", 0),
     ];
+
     let mut rows = Vec::new();
     for (it, &ShareStart { offset, leader_epoch, lag }) in starts {
         out.json(
@@ -160,6 +169,7 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
         fixed("MEMBER-EPOCH", 13).only(verbose),
         fixed("ASSIGNMENT", 0),
     ];
+
     let mut rows = Vec::new();
     for member in &group.members {
         let assigned: Vec<_> = member.assigned.iter().map(|it| it.with(json!({}))).collect();
@@ -177,6 +187,7 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
             listed(&member.assigned, ""),
         ]);
     }
+
     if !rows.is_empty() {
         show(&table(&columns, &rows), out);
     }
@@ -191,6 +202,7 @@ fn show_state(group: &Group, verbose: bool, out: Output) {
         fixed("ASSIGNMENT-EPOCH", 17).only(verbose),
         fixed("#MEMBERS", 0),
     ];
+
     let node = &group.coordinator;
     let (epoch, target) = group.epochs.unzip();
     let cells = [
@@ -201,6 +213,7 @@ fn show_state(group: &Group, verbose: bool, out: Output) {
         or(target, "-"),
         group.members.len().to_string(),
     ];
+
     out.json(&json!({
         "group": &*group.id, "coordinator": node.id, "state": &*group.state, "groupEpoch": epoch,
         "targetAssignmentEpoch": target, "members": group.members.len(),

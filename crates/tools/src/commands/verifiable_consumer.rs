@@ -17,7 +17,7 @@ use crate::partition::TopicPartition;
 use crate::properties::Properties;
 use crate::signals::{Interrupted, Signals};
 
-/// Records are told of and committed so many at a time, as with Java's `max.poll.records`.
+/// Records are reported and committed in batches of this size, like `max.poll.records` in Java.
 const AT_ONCE: u64 = 500;
 
 /// Consumes a topic in a group, and prints rebalances, records and commits as JSON.
@@ -74,11 +74,14 @@ impl Tool for VerifiableConsumer {
         if self.consumer_config.is_some() {
             out.deprecated("Option", "consumer.config", "has been", "command-config");
         }
+
         let mut consumer =
             Consumer::new(&self.properties()?, Subscription::Topic(self.topic.as_str().into()))?;
         let mut signals = Signals::catch()?;
         event("startup_complete", &json!({}));
+
         let read = signals.unless(self.read(&mut consumer)).await;
+
         let close = async {
             let revoked = consumer.close(Duration::from_millis(self.close_timeout.into())).await?;
             if !revoked.is_empty() {
@@ -94,14 +97,14 @@ fn tell(name: &str, partitions: &[TopicPartition]) {
     event(name, &json!({"partitions": Value::from_iter(partitions.iter().map(|it| it.with(json!({}))))}));
 }
 
-/// Tells of one record.
+/// Prints a `record_data` event.
 pub(super) fn tell_record(Consumed { partition, record, .. }: &Consumed) {
     let text = |field: &Option<Bytes>| field.as_ref().map(|it| String::from_utf8_lossy(it).into_owned());
     let fields = json!({"key": text(&record.key), "value": text(&record.value), "offset": record.offset});
     event("record_data", &partition.with(fields));
 }
 
-/// Closes a consumer that has `read`, between the events of a shutdown.
+/// Closes a consumer and prints the shutdown events. `read` is the result of the consume loop.
 pub(super) async fn shut_down(
     read: anyhow::Result<()>,
     close: impl Future<Output = anyhow::Result<()>>,
@@ -110,12 +113,14 @@ pub(super) async fn shut_down(
     if is_interrupted {
         event("shutdown_requested", &json!({}));
     }
+
     let closed = close.await;
     event("shutdown_complete", &json!({}));
     if !is_interrupted {
-        // Apache's tells this whenever its JVM ends.
+        // Kafka's tool prints this event whenever its JVM exits.
         event("shutdown_requested", &json!({}));
     }
+
     read.and(closed)
 }
 
@@ -141,16 +146,19 @@ impl VerifiableConsumer {
                 Some(Rebalance::Revoked(partitions)) => tell("partitions_revoked", &partitions),
                 None => {}
             }
+
             let runs = self.take(consumer, left.min(AT_ONCE))?;
             let count: u64 = runs.values().map(|(count, ..)| count).sum();
             if count == 0 {
                 continue;
             }
+
             left -= count;
             let summaries = runs.iter().map(|(it, (count, min, max))| {
                 it.with(json!({"count": count, "minOffset": min, "maxOffset": max}))
             });
             event("records_consumed", &json!({"count": count, "partitions": Value::from_iter(summaries)}));
+
             if !self.enable_autocommit {
                 let offsets = Value::from_iter(
                     runs.iter().map(|(it, (.., max))| it.with(json!({"offset": max.saturating_add(1)}))),
@@ -167,7 +175,8 @@ impl VerifiableConsumer {
         Ok(())
     }
 
-    /// Takes at most so many records. Returns their number by partition, with the first and the last offset.
+    /// Consumes up to `limit` buffered records. Returns the count, first offset and last offset per
+    /// partition.
     fn take(
         &self,
         consumer: &mut Consumer,
@@ -179,6 +188,7 @@ impl VerifiableConsumer {
             if self.verbose {
                 tell_record(&consumed);
             }
+
             let Consumed { partition, record, .. } = consumed;
             let (count, _, last) = runs.entry(partition).or_insert((0, record.offset, 0));
             (*count, *last) = (*count + 1, record.offset);

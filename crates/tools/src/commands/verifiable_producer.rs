@@ -48,7 +48,7 @@ pub struct VerifiableProducer {
 /// A record's key and its value.
 type Tag = (Option<String>, String);
 
-/// Prints an event: its time and its name first, then the `fields` of an object.
+/// Prints a JSON event: the timestamp and name, followed by `fields`.
 pub(super) fn event(name: &str, fields: &Value) {
     let fields = fields.as_object().into_iter().flatten().map(|(name, value)| format!(",\"{name}\":{value}"));
     Output::Text.text(format!(
@@ -65,16 +65,19 @@ impl Tool for VerifiableProducer {
         if self.producer_config.is_some() {
             out.deprecated("Option", "producer.config", "has been", "command-config");
         }
+
         let mut properties = self.brokers.properties_or(self.producer_config.as_deref())?;
         properties.set_default("acks", &self.acks);
         properties.set_default("retries", 0);
         let mut producer = Producer::connect(&properties, &self.topic).await?;
         let mut signals = Signals::catch()?;
+
         let began = Instant::now();
         let mut counts = (0, 0);
         event("startup_complete", &json!({}));
         let sent = signals.unless(self.send(&mut producer, began, &mut counts)).await;
         let flushed = signals.unless(producer.flush()).await;
+
         let sent_count = counts.0;
         let acked = counts.1 + self.report(&mut producer);
         event("shutdown_complete", &json!({}));
@@ -108,6 +111,7 @@ impl VerifiableProducer {
                     value: Some(value.as_bytes()),
                     headers: &[],
                 };
+
                 *sent += 1;
                 producer.send(record, (key.clone(), value.clone()), Instant::now()).await?;
             }
@@ -116,7 +120,7 @@ impl VerifiableProducer {
         Ok(())
     }
 
-    /// Returns how many were acknowledged.
+    /// Prints an event for each completed send. Returns the number of acknowledged records.
     fn report(&self, producer: &mut Producer<Tag>) -> u64 {
         let tell = |((key, value), outcome): (Tag, crate::producer::Outcome)| {
             let topic = &self.topic;

@@ -68,12 +68,15 @@ impl Tool for VerifiableShareConsumer {
                 "--ack-pattern must not consist only of renew"
             );
         }
+
         let mut properties = self.brokers.properties_or(None)?;
         properties.set("group.id", &self.group_id);
         let mut consumer = ShareConsumer::new(&properties, &self.topic)?;
         let mut signals = Signals::catch()?;
         event("startup_complete", &json!({}));
+
         let read = signals.unless(self.read(&mut consumer)).await;
+
         let close = async {
             self.tell_acknowledged(&consumer.close(CLOSING).await?);
             Ok(())
@@ -100,8 +103,9 @@ impl VerifiableShareConsumer {
 
     async fn read(&self, consumer: &mut ShareConsumer) -> anyhow::Result<()> {
         self.set_strategy().await?;
+
         let mut left = usize::try_from(self.max_messages).unwrap_or(usize::MAX);
-        // The records in hand, and how often they have been renewed.
+        // The acquired records, and how often their locks have been renewed.
         let mut held = Vec::new();
         let mut renewals = 0;
         while left > 0 {
@@ -110,6 +114,7 @@ impl VerifiableShareConsumer {
                 let arrived = std::iter::from_fn(|| consumer.next().transpose()).take_while(|_| left > 0);
                 (held, renewals) = (arrived.collect::<anyhow::Result<_>>()?, 0);
             }
+
             self.tell_consumed(&held);
             held.retain(|it| {
                 let verdict = self.verdict_on(it.record.offset, renewals);
@@ -117,6 +122,7 @@ impl VerifiableShareConsumer {
                 verdict == Verdict::Renew
             });
             renewals += 1;
+
             if self.commits() {
                 let acknowledged = consumer.commit().await?;
                 left = left.saturating_sub(self.tell_acknowledged(&acknowledged));
@@ -140,6 +146,7 @@ impl VerifiableShareConsumer {
             let offsets: Vec<_> = run.iter().map(|it| it.record.offset).collect();
             Some(run.first()?.partition.with(json!({"count": run.len(), "offsets": offsets})))
         });
+
         if !records.is_empty() {
             event(
                 "records_consumed",
@@ -148,7 +155,7 @@ impl VerifiableShareConsumer {
         }
     }
 
-    /// Returns the number of offsets whose verdict counts.
+    /// Prints `offsets_acknowledged` events. Returns the number of successfully acknowledged offsets.
     fn tell_acknowledged(&self, all: &[Acknowledged]) -> usize {
         let mut counted = 0;
         for Acknowledged { partition, verdicts, error } in all {
@@ -160,6 +167,7 @@ impl VerifiableShareConsumer {
                     *counts.entry(*name).or_default() += run.clone().count();
                 }
             }
+
             let partitions = [partition.with(json!({"count": offsets.len(), "offsets": offsets}))];
             let fields = [
                 ("count", Some(json!(offsets.len()))),

@@ -1,4 +1,4 @@
-//! Divides partitions among the members of a group, as Kafka's assignors of the same names do. Pure.
+//! Client-side partition assignors that match Kafka's assignors of the same names.
 
 use std::collections::BTreeMap;
 
@@ -6,17 +6,17 @@ use ottla_wire::Str;
 
 use crate::partition::TopicPartition;
 
-/// A way to divide.
+/// A partition assignment strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Assignor {
-    /// Each topic in as many runs as it has readers.
+    /// Splits each topic into one contiguous range per subscriber.
     Range,
-    /// One partition after the other, over all topics.
+    /// Assigns the partitions of all topics to the subscribers in turn.
     RoundRobin,
 }
 
 impl Assignor {
-    /// The one that stands for a Java class.
+    /// Looks up an assignor by its Java class name.
     pub fn of_class(class: &str) -> Option<Self> {
         match class.rsplit('.').next()? {
             "RangeAssignor" => Some(Self::Range),
@@ -25,7 +25,7 @@ impl Assignor {
         }
     }
 
-    /// Its name in the protocol.
+    /// The protocol name in JoinGroup.
     pub fn name(self) -> &'static str {
         match self {
             Self::Range => "range",
@@ -33,7 +33,8 @@ impl Assignor {
         }
     }
 
-    /// The partitions of each member, from the topics of each and the size of each topic.
+    /// Returns each member's partitions, given each member's subscribed topics and each topic's partition
+    /// count.
     pub fn assign(self, members: &[Vec<Str>], sizes: &BTreeMap<Str, usize>) -> Vec<Vec<TopicPartition>> {
         let mut shares = vec![Vec::new(); members.len()];
         let mut turn = 0;
@@ -44,6 +45,7 @@ impl Assignor {
             let runs = readers.iter().enumerate().flat_map(|(nth, reader)| {
                 std::iter::repeat_n(*reader, size / readers.len() + usize::from(nth < size % readers.len()))
             });
+
             for (partition, in_run) in (0..).zip(runs) {
                 let in_turn = readers
                     .iter()
@@ -56,6 +58,7 @@ impl Assignor {
                 share.into_iter().for_each(|share| share.push(TopicPartition::new(topic, partition)));
             }
         }
+
         shares
     }
 }
@@ -72,6 +75,7 @@ mod tests {
         let shares = |assignor: Assignor| {
             Vec::from_iter(assignor.assign(&members, &sizes).iter().map(|it| joined(it, " ")))
         };
+
         assert_eq!(shares(Assignor::Range), ["a-0 a-1 b-0 b-1", "a-2 b-2", ""]);
         assert_eq!(shares(Assignor::RoundRobin), ["a-0 a-2 b-1", "a-1 b-0 b-2", ""]);
     }

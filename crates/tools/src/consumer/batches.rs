@@ -1,4 +1,4 @@
-//! Turns what a broker sends of a partition into records. Pure.
+//! Decodes a partition's fetched batches into records.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -9,20 +9,19 @@ use ottla_wire::messages::fetch_response::AbortedTransaction;
 
 use crate::partition::TopicPartition;
 
-/// The most that the records of one batch may unpack to, in bytes.
 const LARGEST: usize = 1 << 30;
 
-/// A record that was read.
+/// A consumed record with its partition.
 #[derive(Debug)]
 pub struct Consumed {
     pub partition: TopicPartition,
     pub timestamp_type: TimestampType,
     pub record: BatchRecord,
-    /// How often a share group has been given it.
+    /// The delivery count, for share groups.
     pub delivery_count: Option<i16>,
 }
 
-/// The records of a batch, whatever its codec.
+/// Decompresses a batch and iterates over its records.
 pub fn records_of(batch: &Batch) -> anyhow::Result<RecordIter> {
     Ok(RecordIter::new(
         &batch.header,
@@ -30,21 +29,21 @@ pub fn records_of(batch: &Batch) -> anyhow::Result<RecordIter> {
     ))
 }
 
-/// The batches of one partition out of one answer. Only one of them is unpacked at a time.
+/// One partition's batches from a fetch response. Only one batch is decompressed at a time.
 pub struct Fetched {
     pub partition: TopicPartition,
-    /// The offset to go on from.
+    /// The next offset to consume.
     pub position: i64,
     batches: VecDeque<Batch>,
     records: Option<(Batch, RecordIter)>,
-    /// Aborted transactions that have not begun yet, the earliest last.
+    /// Aborted transactions that start in later batches, by descending first offset.
     aborted: Vec<AbortedTransaction>,
-    /// The producers of those that have.
+    /// The producers that are inside an aborted transaction at the current batch.
     aborting: BTreeSet<i64>,
 }
 
 impl Fetched {
-    /// A broker may cut the last batch short.
+    /// Ignores a truncated last batch, which brokers may send.
     pub fn new(
         partition: TopicPartition,
         position: i64,
@@ -63,7 +62,7 @@ impl Fetched {
         })
     }
 
-    /// The next record from the position on, without markers and aborted records.
+    /// Returns the next record, skipping control batches and aborted records.
     pub fn next(&mut self, checks_crc: bool) -> anyhow::Result<Option<Consumed>> {
         loop {
             if let Some((batch, records)) = &mut self.records {
@@ -79,13 +78,16 @@ impl Fetched {
                         delivery_count: None,
                     }));
                 }
-                // Compaction may have taken the batch's last records.
+
+                // Compaction may have removed the batch's last records.
                 (self.position, self.records) = (position.max(batch.header.next_offset()), None);
             }
+
             let Some(batch) = self.batches.pop_front() else { return Ok(None) };
             if checks_crc {
                 batch.verify_crc()?;
             }
+
             if self.is_hidden(&batch) {
                 self.position = self.position.max(batch.header.next_offset());
             } else {
@@ -101,6 +103,7 @@ impl Fetched {
         if header.is_control() {
             self.aborting.remove(&header.producer_id);
         }
+
         header.is_control() || (header.is_transactional() && self.aborting.contains(&header.producer_id))
     }
 }
@@ -112,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    /// Two records.
+    /// Builds a transactional batch of two records.
     fn batch(offset: i64, producer: i64, is_marker: bool) -> Bytes {
         let mut builder =
             BatchBuilder::new(offset).producer(producer, 0, 0).transactional(true).control(is_marker);
@@ -128,6 +131,7 @@ mod tests {
             &Bytes::copy_from_slice(bytes),
             aborted,
         )?;
+
         let read: anyhow::Result<Vec<_>> = std::iter::from_fn(|| fetched.next(false).transpose()).collect();
         Ok((read?.iter().map(|it| it.record.offset).collect(), fetched.position))
     }

@@ -1,4 +1,4 @@
-//! Reads some partitions, each from its position on. Each leader has at most one fetch under way.
+//! Fetches the assigned partitions, with at most one request in flight per leader.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -20,18 +20,18 @@ use crate::java;
 use crate::partition::TopicPartition;
 use crate::properties::{Properties, PropertyError};
 
-/// Where reading goes on.
+/// The position from which to consume a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Position {
     /// At this offset.
     Offset(i64),
-    /// At the first record since a time, or [`EARLIEST`] or [`LATEST`].
+    /// At the first record at or after a timestamp, or at [`EARLIEST`] or [`LATEST`].
     Time(i64),
-    /// Where `auto.offset.reset` says.
+    /// Determined by `auto.offset.reset`.
     Reset,
 }
 
-/// How long a consumer that ends tries to close its fetch sessions.
+/// The time limit for closing the fetch sessions on shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A leader and its response.
@@ -39,11 +39,11 @@ type Answer = (i32, Result<FetchResponse>);
 
 pub struct Fetcher {
     client: Rc<Client>,
-    /// Each fetch, but for its partitions.
+    /// The template for fetch requests, without partitions.
     request: FetchRequest,
     partition_max_bytes: i32,
     checks_crc: bool,
-    /// The time that [`Position::Reset`] stands for; `None` makes it an error.
+    /// The timestamp to use for [`Position::Reset`]. If `None`, a reset is an error.
     reset: Option<i64>,
     positions: BTreeMap<TopicPartition, Position>,
     /// By leader. Each partition is in one of these or in `unresolved`.
@@ -53,7 +53,7 @@ pub struct Fetcher {
     under_way: FuturesUnordered<LocalBoxFuture<'static, Answer>>,
     /// Records that have arrived, with the leader that sent them.
     fetched: VecDeque<(i32, Fetched)>,
-    /// The leaders are not asked for again before this.
+    /// Backoff: the earliest time for the next leader lookup.
     patient_until: Instant,
 }
 
@@ -82,7 +82,7 @@ impl Fetcher {
         })
     }
 
-    /// Reads these partitions from now on, and no others.
+    /// Replaces the assignment.
     pub fn assign(&mut self, positions: BTreeMap<TopicPartition, Position>) {
         (self.under_way, self.fetched) = Default::default();
         self.sessions.values_mut().for_each(|session| drop(session.clear()));
@@ -101,12 +101,12 @@ impl Fetcher {
         drop(tokio::time::timeout(CLOSE_TIMEOUT, all).await);
     }
 
-    /// The partitions that are read.
+    /// The assigned partitions.
     pub fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {
         self.positions.keys()
     }
 
-    /// The offset after the last record that was handed out, where that is known.
+    /// The next offset to consume, for each partition whose position is resolved.
     pub fn offsets(&self) -> BTreeMap<TopicPartition, i64> {
         let known = self.positions.iter().filter_map(|(it, position)| match position {
             Position::Offset(offset) => Some((it.clone(), *offset)),
@@ -115,7 +115,7 @@ impl Fetcher {
         known.chain(self.fetched.iter().map(|(_, it)| (it.partition.clone(), it.position))).collect()
     }
 
-    /// The next record that has arrived.
+    /// Returns the next buffered record.
     pub fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
         while let Some((leader, first)) = self.fetched.front_mut() {
             let next = first.next(self.checks_crc).with_context(|| {
@@ -124,6 +124,7 @@ impl Fetcher {
             if next.is_some() {
                 return Ok(next);
             }
+
             self.positions.insert(first.partition.clone(), Position::Offset(first.position));
             self.sessions.entry(*leader).or_default().seek(&first.partition, first.position);
             self.fetched.pop_front();
@@ -131,15 +132,17 @@ impl Fetcher {
         Ok(None)
     }
 
-    /// Waits for an answer of a broker, at most until `due`.
+    /// Waits for a fetch response, at most until `deadline`.
     pub async fn fetch(&mut self, mut due: Instant) -> anyhow::Result<()> {
         if !self.fetched.is_empty() {
             return Ok(());
         }
+
         if !self.unresolved.is_empty() {
             self.find().await?;
             due = due.min(self.patient_until);
         }
+
         self.ask();
         tokio::select! {
             Some((leader, answer)) = self.under_way.next() => self.take(leader, answer),
@@ -147,12 +150,13 @@ impl Fetcher {
         }
     }
 
-    /// Learns the leaders, and turns times into offsets.
+    /// Looks up the leaders of unresolved partitions, and converts timestamps to offsets.
     async fn find(&mut self) -> anyhow::Result<()> {
         if Instant::now() < self.patient_until {
             return Ok(());
         }
         self.patient_until = Instant::now() + self.client.backoff;
+
         let mut by_time = BTreeMap::<i64, Vec<TopicPartition>>::new();
         let mut leaders = Vec::new();
         for (it, found) in self.client.partitions(self.unresolved.iter()).await? {
@@ -173,6 +177,7 @@ impl Fetcher {
             time.into_iter().for_each(|time| by_time.entry(time).or_default().push(it.clone()));
             leaders.push((it, leader));
         }
+
         for (time, partitions) in by_time {
             for (it, offset) in
                 self.client.offsets_at(&partitions, time, self.request.isolation_level == 1).await?
@@ -182,6 +187,7 @@ impl Fetcher {
                     .insert(it, if offset < 0 { Position::Time(LATEST) } else { Position::Offset(offset) });
             }
         }
+
         for (it, leader) in leaders {
             if let Some(Position::Offset(offset)) = self.positions.get(&it)
                 && self.unresolved.remove(&it)
@@ -192,7 +198,7 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Sends a fetch to each leader that has none.
+    /// Sends a fetch request to each leader that has none in flight.
     fn ask(&mut self) {
         for (&leader, session) in &mut self.sessions {
             let Some(request) = session.request(&self.request, self.partition_max_bytes) else { continue };
@@ -210,6 +216,7 @@ impl Fetcher {
             session.restart();
             return Ok(());
         }
+
         let response = match answer.and_then(|it| Ok(check(it.error_code, None).map(|()| it)?)) {
             Ok(response) => response,
             Err(error) => {
@@ -221,6 +228,7 @@ impl Fetcher {
                 return Ok(());
             }
         };
+
         session.advance(response.session_id);
         for topic in response.responses {
             for data in topic.partitions {
@@ -249,6 +257,7 @@ impl Fetcher {
             self.unresolved.insert(it.clone());
             return Ok(());
         }
+
         let bytes = data.records.unwrap_or_default().read()?;
         let aborted = data.aborted_transactions.unwrap_or_default();
         self.fetched.push_back((leader, Fetched::new(it.clone(), position, &bytes, aborted)?));

@@ -1,4 +1,4 @@
-//! The configs that limit how fast replicas move.
+//! Sets and clears the replication throttles of a reassignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ fn broker(id: i32) -> Resource {
     Resource(ResourceKind::Broker, id.to_string().into())
 }
 
-/// Limits the brokers that send and receive for this plan, and for the moves that are under way.
+/// Throttles the source and target brokers of this plan and of the reassignments in progress.
 pub async fn between_brokers(
     client: &Client,
     (current, wanted): (&Plan, &Plan),
@@ -41,11 +41,13 @@ pub async fn between_brokers(
             .filter(|id| !sources.contains(id))
             .copied()
             .collect();
+
         for (listed, ids) in topics.entry(&name.topic).or_default().iter_mut().zip([sources, targets]) {
             listed.extend(ids.iter().map(|id| format!("{}:{id}", name.partition)));
             brokers.extend(ids);
         }
     }
+
     for (topic, lists) in topics {
         let changes: Vec<_> = REPLICAS
             .iter()
@@ -54,16 +56,17 @@ pub async fn between_brokers(
             .collect();
         client.alter_configs(&Resource(ResourceKind::Topic, topic.clone()), &changes).await?;
     }
+
     set(client, brokers, &RATES, Some(rate)).await
 }
 
-/// Limits the brokers that move replicas between their directories.
+/// Throttles moves between log directories on the affected brokers.
 pub async fn between_directories(client: &Client, wanted: &Plan, rate: i64) -> Result<()> {
     set(client, wanted.directories.keys().map(|replica| replica.0).collect(), &[DIRECTORY_RATE], Some(rate))
         .await
 }
 
-/// Takes the limits off all brokers that run, and off the plan's topics.
+/// Removes the throttles from all running brokers and from the plan's topics.
 pub async fn clear(client: &Client, plan: &Plan, out: Output) -> Result<()> {
     let brokers: BTreeSet<_> = client.cluster(false).await?.1.iter().map(|node| node.id).collect();
     out.text(format!(
@@ -72,6 +75,7 @@ pub async fn clear(client: &Client, plan: &Plan, out: Output) -> Result<()> {
         joined(&brokers, ",")
     ));
     set(client, brokers, &[&RATES[..], &[DIRECTORY_RATE]].concat(), None).await?;
+
     let topics = plan.topics();
     out.text(format!(
         "Clearing topic-level throttles on topic{} {}",
@@ -92,7 +96,8 @@ pub async fn clear(client: &Client, plan: &Plan, out: Output) -> Result<()> {
 async fn set(client: &Client, brokers: BTreeSet<i32>, keys: &[&str], rate: Option<i64>) -> Result<()> {
     let changes: Vec<_> =
         keys.iter().map(|key| ((*key).to_owned(), rate.map(|rate| rate.to_string()))).collect();
-    // A broker that is down is often the very reason for a move.
+
+    // Skip brokers that are down. An outage is often the reason for the reassignment.
     for node in client.cluster(false).await?.1.iter().filter(|node| brokers.contains(&node.id)) {
         client.alter_configs(&broker(node.id), &changes).await?;
     }

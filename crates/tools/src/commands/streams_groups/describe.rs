@@ -11,7 +11,7 @@ use crate::commands::any_group::Verbs;
 use crate::commands::any_group::table::{fixed, grown, table};
 use crate::output::{Output, joined, or};
 
-/// The status of a description that the broker's plugin has failed to give.
+/// The status that means that the broker's plugin failed to return the topology description.
 const UNREADABLE: i8 = 2;
 
 /// Shows the offsets, the members or the state of each group.
@@ -24,6 +24,7 @@ pub async fn groups(client: &Client, ids: &[Str], verbs: &Verbs, out: Output) ->
             () if verbs.members => members(&group, verbs.verbose, out),
             () => offsets(client, &group, verbs.verbose, out).await?,
         };
+
         if !group.members.is_empty() {
             out.text(lines.join("\n"));
         } else if verbs.state.is_some() {
@@ -42,6 +43,7 @@ pub async fn topologies(client: &Client, ids: &[Str], out: Output) -> anyhow::Re
             out.result(&json!({"group": &**id, "topology": text}), &text);
             continue;
         }
+
         out.text(match group.topology_description_status {
             UNREADABLE => {
                 format!("\nError: The broker cannot read the topology description of streams group '{id}'.")
@@ -50,6 +52,7 @@ pub async fn topologies(client: &Client, ids: &[Str], out: Output) -> anyhow::Re
         });
         lacking.push(id);
     }
+
     match lacking.is_empty() {
         true => Ok(()),
         false => {
@@ -69,6 +72,7 @@ fn state(group: &DescribedGroup, node: &Node, verbose: bool, out: Output) -> Vec
         fixed("TARGET-ASSIGNMENT-EPOCH", 25).only(verbose),
         fixed("#MEMBERS", 0),
     ];
+
     out.json(&json!({
         "group": &*group.group_id, "coordinator": node.id, "assignor": group.assignor_name.as_deref(),
         "state": &*group.group_state, "groupEpoch": group.group_epoch,
@@ -98,6 +102,7 @@ fn members(group: &DescribedGroup, verbose: bool, out: Output) -> Vec<String> {
         grown("CLIENT-ID", 15),
         fixed("ASSIGNMENTS", 0),
     ];
+
     let mut rows = Vec::new();
     for it in &group.members {
         out.json(&json!({
@@ -118,6 +123,7 @@ fn members(group: &DescribedGroup, verbose: bool, out: Output) -> Vec<String> {
             tasks_as_text("", &it.assignment) + &target,
         ]);
     }
+
     table(&columns, &rows)
 }
 
@@ -125,7 +131,7 @@ fn roles(it: &Assignment) -> [(&'static str, &Vec<TaskIds>); 3] {
     [("active", &it.active_tasks), ("standby", &it.standby_tasks), ("warmup", &it.warmup_tasks)]
 }
 
-/// `ACTIVE: 0:[0,1]; 1:[0]; STANDBY: 1:[1]; `.
+/// Formats tasks as `ACTIVE: 0:[0,1]; 1:[0]; STANDBY: 1:[1]; `.
 fn tasks_as_text(prefix: &str, assignment: &Assignment) -> String {
     let mut text = String::new();
     for (role, tasks) in roles(assignment).into_iter().filter(|(_, tasks)| !tasks.is_empty()) {
@@ -143,8 +149,8 @@ fn tasks_as_json(assignment: &Assignment) -> Value {
     roles(assignment).into_iter().map(|(role, tasks)| (role, by_subtopology(tasks))).collect()
 }
 
-/// The text has the partitions of active tasks. JSON has the others with an offset, too: an application that
-/// has stopped has a lag.
+/// The text output lists the partitions of active tasks. JSON also lists other source partitions with a
+/// committed offset, so that it shows the lag of a stopped application.
 async fn offsets(client: &Client, group: &DescribedGroup, verbose: bool, out: Output) -> Result<Vec<String>> {
     let columns = [
         grown("GROUP", 15),
@@ -155,17 +161,20 @@ async fn offsets(client: &Client, group: &DescribedGroup, verbose: bool, out: Ou
         fixed("LOG-END-OFFSET", 15).only(verbose),
         fixed("OFFSET-LAG", if verbose { 15 } else { 0 }),
     ];
+
     let id = &group.group_id;
     let mut shown = topology::active_partitions(group);
     let committed = client.committed(id).await?;
     shown.extend(
         committed.keys().filter(|it| out == Output::Json && topology::is_read(group, &it.topic)).cloned(),
     );
-    // Nobody waits for the end of a partition without a leader.
+
+    // Skip leaderless partitions, for which ListOffsets would be retried until the timeout.
     let mut led = client.partitions(&shown).await?;
     led.retain(|_, found| found.as_ref().is_ok_and(|it| it.leader.is_some()));
     let starts = client.offsets_at(led.keys(), EARLIEST, false).await?;
     let ends = client.offsets_at(led.keys(), LATEST, false).await?;
+
     let mut rows = Vec::new();
     for it in &shown {
         let [start, end] = [&starts, &ends].map(|offsets| offsets.get(it).and_then(|it| it.clone().ok()));
@@ -186,5 +195,6 @@ async fn offsets(client: &Client, group: &DescribedGroup, verbose: bool, out: Ou
             or(lag, "-"),
         ]);
     }
+
     Ok(table(&columns, &rows))
 }

@@ -44,11 +44,13 @@ impl Tool for StreamsGroups {
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         self.check()?;
+
         let verbs = &self.verbs;
         let client = &verbs.patient(self.brokers.client()?);
         if verbs.list {
             return verbs.show_list(client, KIND, out).await;
         }
+
         let groups = verbs.chosen(client, KIND).await?;
         match () {
             () if self.topology => describe::topologies(client, &groups, out).await,
@@ -60,7 +62,7 @@ impl Tool for StreamsGroups {
     }
 }
 
-/// A group. One that does not exist is refused with `GroupIdNotFound`.
+/// Describes a streams group. Fails with `GroupIdNotFound` if it does not exist.
 async fn described(client: &Client, id: &Str, include_topology_description: bool) -> Result<DescribedGroup> {
     let request = StreamsGroupDescribeRequest {
         group_ids: vec![id.clone()],
@@ -69,6 +71,7 @@ async fn described(client: &Client, id: &Str, include_topology_description: bool
     };
     let mut answer =
         client.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
+
     let group = answer.groups.pop().unwrap_or_default();
     check(group.error_code, group.error_message.as_ref())?;
     Ok(group)
@@ -80,7 +83,8 @@ async fn inputs(client: &Client, id: &Str, current: &Offsets) -> Result<Vec<Topi
     Ok(current.keys().filter(|it| topology::is_input(&group, &it.topic)).cloned().collect())
 }
 
-/// The internal topics that may be deleted. One whose name Kafka Streams has not made is told of, and stays.
+/// The internal topics that are safe to delete. Skips, with a warning, topics whose names do not follow the
+/// Kafka Streams naming scheme.
 fn internal_topics(group: &DescribedGroup, out: Output) -> Vec<Str> {
     let id = &group.group_id;
     let mut topics = topology::internal_topics(group);
@@ -92,7 +96,7 @@ fn internal_topics(group: &DescribedGroup, out: Output) -> Vec<Str> {
     topics
 }
 
-/// Deletes topics of a group. Returns those that are still there, each with the reason.
+/// Deletes a group's topics. Returns the topics that failed, each with its error.
 async fn delete_topics(
     client: &Client,
     group: &str,
@@ -135,15 +139,17 @@ impl StreamsGroups {
     }
 
     async fn delete(&self, client: &Client, groups: &[Str], out: Output) -> anyhow::Result<()> {
-        // The topology goes with its group.
+        // Collect the internal topics first, because deleting a group also deletes its topology.
         let mut doomed = Vec::new();
         for id in groups.iter().filter(|_| self.delete_all_internal_topics) {
             let group = found(described(client, id, false).await)?.filter(|it| it.members.is_empty());
             doomed.extend(group.map(|it| (id, internal_topics(&it, out))));
         }
+
         let deletion = delete::groups(client, KIND, groups).await?;
         doomed.retain(|(id, topics)| !topics.is_empty() && deletion.deleted().any(|it| it == *id));
         let names = joined(doomed.iter().map(|it| it.0), "', '");
+
         let mut failures = Vec::new();
         for (id, topics) in doomed {
             let failed = delete_topics(client, id, topics, out).await?;
@@ -154,6 +160,7 @@ impl StreamsGroups {
                 format!("* Internal topics of the streams group '{id}' could not be deleted due to: {reason}")
             }));
         }
+
         deletion.tell(out)?;
         if !failures.is_empty() {
             let message =
@@ -172,6 +179,7 @@ impl StreamsGroups {
         if !self.verbs.reset.all_topics {
             return delete::offsets(client, group, Vec::new(), &self.verbs.topic, out).await;
         }
+
         let partitions = inputs(client, group, &committed(client, group).await?).await?;
         delete::offsets(client, group, partitions, &[], out).await
     }
@@ -184,7 +192,9 @@ impl StreamsGroups {
                 plans.push((id, Offsets::new()));
                 continue;
             }
+
             plans.push((id, self.move_offsets(client, id, out).await?));
+
             let topics = match group {
                 Some(group) if self.delete_all_internal_topics => internal_topics(&group, out),
                 Some(_) => self.delete_internal_topic.iter().map(|it| it.as_str().into()).collect(),
@@ -197,6 +207,7 @@ impl StreamsGroups {
                 )?;
             }
         }
+
         self.verbs.show_plans(KIND, &plans, out);
         Ok(())
     }
@@ -206,11 +217,13 @@ impl StreamsGroups {
         let current = committed(client, group).await?;
         let all = if verbs.reset.all_topics { inputs(client, group, &current).await? } else { Vec::new() };
         let mut partitions = verbs.scope(client, all).await?;
+
         client.partitions(&partitions).await?.into_values().try_for_each(|found| found.map(drop))?;
         if !partitions.iter().all(|it| current.contains_key(it)) {
             complain(out, format!("One or more topics are not part of the group '{group}'."))?;
             partitions.clear();
         }
+
         let offsets = verbs.plan(client, group, &partitions, &current, out).await?;
         verbs.commit(client, group, &offsets).await?;
         Ok(offsets)

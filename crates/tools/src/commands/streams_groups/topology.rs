@@ -1,4 +1,4 @@
-//! What the topology of a streams group says of its topics, and how its description is printed. Pure.
+//! Classifies the topics in a streams group's topology, and formats topology descriptions.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ fn sources(subtopology: &Subtopology) -> impl Iterator<Item = &Str> {
     subtopology.source_topics.iter().chain(subtopology.repartition_source_topics.iter().map(|it| &it.name))
 }
 
-/// Whether others write this topic for the application.
+/// Whether this is an external source topic of the application.
 pub fn is_input(group: &DescribedGroup, topic: &Str) -> bool {
     subtopologies(group).any(|it| it.source_topics.contains(topic))
 }
@@ -44,7 +44,7 @@ pub fn active_partitions(group: &DescribedGroup) -> BTreeSet<TopicPartition> {
     all
 }
 
-/// The repartition and changelog topics. An input topic that serves as a table's changelog is none of them.
+/// The repartition and changelog topics, except input topics that double as a table's changelog.
 pub fn internal_topics(group: &DescribedGroup) -> Vec<Str> {
     let all = subtopologies(group)
         .flat_map(|it| it.repartition_source_topics.iter().chain(&it.state_changelog_topics));
@@ -52,7 +52,7 @@ pub fn internal_topics(group: &DescribedGroup) -> Vec<Str> {
     names.into_iter().cloned().collect()
 }
 
-/// Whether Kafka Streams gives such a name to an internal topic of this application.
+/// Whether the name follows the Kafka Streams naming scheme for this application's internal topics.
 pub fn is_named_as_internal(topic: &str, application: &str) -> bool {
     let endings =
         ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
@@ -61,16 +61,18 @@ pub fn is_named_as_internal(topic: &str, application: &str) -> bool {
         let step = name.rsplit_once("-KTABLE-FK-JOIN-SUBSCRIPTION-").map(|(_, step)| step);
         matches!(step, Some("REGISTRATION" | "RESPONSE")) && number.parse::<u64>().is_ok()
     });
+
     topic.strip_prefix(application).is_some_and(|rest| rest.starts_with('-'))
         && (is_of_join || endings.iter().any(|it| topic.ends_with(it)))
 }
 
-/// A description, as Kafka Streams prints it.
+/// Formats a topology description as Kafka Streams does.
 pub fn text(description: &TopologyDescription) -> String {
     let part = |name: &str, nodes: &[&Node]| {
         let lines = joined(nodes.iter().map(|it| node(it, nodes)), "\n    ");
         format!("   Sub-topology: {name}\n    {lines}\n\n")
     };
+
     let mut text = "Topologies:\n".to_owned();
     for it in &description.subtopologies {
         text += &part(&it.subtopology_id, &Vec::from_iter(&it.nodes));
@@ -87,6 +89,7 @@ fn node(node: &Node, among: &[&Node]) -> String {
     let arrow = |arrow: &str, names: Vec<&Str>| {
         format!("\n      {arrow} {}", if names.is_empty() { "none".to_owned() } else { sorted(names) })
     };
+
     let name = &node.name;
     let to = arrow("-->", node.successors.iter().collect());
     let from =
@@ -142,6 +145,7 @@ mod tests {
             global_stores: vec![TopologyDescriptionGlobalStore { source, processor, ..Default::default() }],
             ..Default::default()
         };
+
         let expected = "Topologies:
    Sub-topology: 0
     Source: in (topics: [a, b])

@@ -11,7 +11,7 @@ use crate::client::{Client, Partition, Reassignment, Resource, ResourceKind, Top
 use crate::output::{Output, joined, or};
 use crate::partition::TopicPartition;
 
-/// The source of a config that nobody has set.
+/// The config source `DEFAULT_CONFIG`.
 const DEFAULT: i8 = 5;
 const NOT_WITH: [&str; 5] = ["list", "create", "alter", "delete", "topics_with_overrides"];
 
@@ -38,7 +38,7 @@ pub struct Shown {
     partition_size_limit_per_response: i32,
 }
 
-/// A partition with what is happening to it.
+/// A partition's state, with its reassignment if one is in progress.
 struct Described<'a> {
     name: TopicPartition,
     state: &'a Partition,
@@ -46,7 +46,7 @@ struct Described<'a> {
 }
 
 impl Shown {
-    /// Kafka shows no eligible leader replicas of a topic that is asked for `by_id`.
+    /// Like Kafka, omits the eligible leader replicas if the topic was selected by ID.
     pub(super) async fn describe(
         &self,
         client: &Client,
@@ -57,6 +57,7 @@ impl Shown {
         if !by_id {
             client.describe_fully(&mut topics, self.partition_size_limit_per_response).await?;
         }
+
         let resources: Vec<_> =
             topics.iter().map(|it| Resource(ResourceKind::Topic, it.name.clone())).collect();
         let configs = client.configs(&resources).await?;
@@ -64,6 +65,7 @@ impl Shown {
             Err(error) if error.is(ErrorCode::ClusterAuthorizationFailed) => BTreeMap::new(),
             moves => moves?,
         };
+
         for (topic, configs) in topics.iter().zip(configs) {
             let described = |(name, state)| Described { moving: moves.get(&name), name, state };
             let partitions: Vec<_> = topic.names().zip(topic.partitions.values()).map(described).collect();
@@ -80,10 +82,12 @@ impl Shown {
             .iter()
             .find(|it| it.name == "min.insync.replicas")
             .and_then(|it| it.value.as_ref()?.parse().ok());
+
         partitions.retain(|it| self.shows(it, min_isr.unwrap_or(1)));
         if (self.topics_with_overrides && set.is_empty()) || (self.is_filtered() && partitions.is_empty()) {
             return;
         }
+
         if !self.is_filtered() {
             let pairs = joined(set.iter().map(|(key, value)| format!("{key}={}", or(*value, "null"))), ",");
             let name = &topic.name;
@@ -133,6 +137,7 @@ impl Described<'_> {
                 ids(&it.removing_replicas)
             )
         });
+
         format!(
             "\tTopic: {}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}{}\tElr: {}\tLastKnownElr: {}",
             self.name.topic,

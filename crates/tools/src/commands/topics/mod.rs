@@ -78,16 +78,19 @@ impl Tool for Topics {
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         self.check(out)?;
+
         let client = self.brokers.client()?;
         if self.create {
             return self.create(&client, out).await;
         }
+
         let topics = self.chosen(&client).await?;
         if self.list {
             topics.iter().for_each(|topic| out.json(&json!({"topic": &*topic.name})));
             out.text(joined(topics.iter().map(|topic| &topic.name), "\n"));
             return Ok(());
         }
+
         match () {
             () if topics.is_empty() => Ok(()),
             () if self.describe => self.shown.describe(&client, topics, self.id()?.is_some(), out).await,
@@ -102,12 +105,14 @@ impl Topics {
         if !self.delete_config.is_empty() {
             eprintln!("--delete-config has no effect: use kafka-configs --alter --delete-config");
         }
+
         demand!(
             !self.alter || self.config.is_empty(),
             "--alter cannot change topic configs: use kafka-configs --alter"
         );
         let is_placed_twice = self.create && self.replica_assignment.is_some() && self.partitions.is_some();
         demand!(!is_placed_twice, "--replica-assignment determines the partition count: remove --partitions");
+
         let named = (self.topic.is_some(), self.topic_id.is_some());
         demand!(!self.if_exists || named != (false, false), "--if-exists needs --topic or --topic-id");
         if self.describe && self.if_exists && named == (true, true) {
@@ -121,13 +126,14 @@ impl Topics {
         Ok(id.filter(|id| !id.is_zero()))
     }
 
-    /// The topics that the id or the pattern names.
+    /// The topics that match `--topic-id` or `--topic`.
     async fn chosen(&self, client: &Client) -> anyhow::Result<Vec<Topic>> {
         let id = self.id()?;
         let pattern = java::topic_pattern(self.topic.as_deref().unwrap_or(".*"))?;
         let mut topics = client.all_topics().await?;
         topics.retain(|it| id.map_or_else(|| pattern.is_match(&it.name), |id| it.id == id));
         topics.retain(|it| !(self.exclude_internal && it.is_internal));
+
         match (id, self.topic.as_deref()) {
             _ if !topics.is_empty() || self.if_exists || self.list => Ok(topics),
             (Some(id), _) => bail!("TopicId '{id}' does not exist as expected"),
@@ -145,6 +151,7 @@ impl Topics {
                  collide. To avoid issues it is best to use either, but not both.",
             );
         }
+
         let request = CreateTopicsRequest {
             topics: vec![topic],
             timeout_ms: client.timeout_ms(),
@@ -168,6 +175,7 @@ impl Topics {
             self.replication_factor.map_or(Some(-1), |it| i16::try_from(it).ok().filter(|it| *it > 0));
         let Some(replication_factor) = factor else { bail!("--replication-factor must be from 1 to 32767") };
         ensure!(self.partitions.is_none_or(|count| count > 0), "--partitions must be at least 1");
+
         let assignment = |(partition_index, broker_ids)| CreatableReplicaAssignment {
             partition_index,
             broker_ids,
@@ -181,6 +189,7 @@ impl Topics {
             }),
             _ => bail!("--config {pair}: expected KEY=VALUE"),
         };
+
         Ok(CreatableTopic {
             name: self.topic.as_deref().unwrap_or_default().into(),
             num_partitions: self.partitions.unwrap_or(-1),
@@ -191,7 +200,8 @@ impl Topics {
         })
     }
 
-    /// The brokers of each partition; empty where the controller is to choose.
+    /// Parses `--replica-assignment` into the brokers of each partition. Empty if the controller should
+    /// assign them.
     fn assignment(&self) -> anyhow::Result<Vec<Vec<i32>>> {
         let text = self.replica_assignment.as_deref().unwrap_or_default();
         let brokers = |partition: &str| partition.split(':').map(|id| id.trim().parse()).collect();
@@ -214,6 +224,7 @@ impl Topics {
         let topics = topics.iter().map(entry).collect();
         let request =
             CreatePartitionsRequest { topics, timeout_ms: client.timeout_ms(), ..Default::default() };
+
         for result in client.ask(&request).await?.results {
             check(result.error_code, result.error_message.as_ref())?;
             out.json(&json!({"topic": &*result.name, "partitions": count}));

@@ -1,4 +1,5 @@
-//! Finds and aborts transactions that a partition holds open and no coordinator knows there (KIP-664).
+//! Finds and aborts hanging transactions (KIP-664): open in a partition that no coordinator will send a
+//! marker to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,10 +49,12 @@ impl Find {
                 it.current_txn_start_offset >= 0 && now.saturating_sub(it.last_timestamp) > longest
             })
             .collect();
+
         let known = known(client, late.iter().map(|(_, it)| it.producer_id).collect()).await?;
         let hanging = late.into_iter().filter(|(partition, it)| {
             known.get(&it.producer_id).is_none_or(|known| !known.contains(partition))
         });
+
         let rows = hanging.map(|(partition, it)| {
             [
                 json!(&*partition.topic),
@@ -84,22 +87,24 @@ impl Find {
             (Some(topic), None) => client.topics(&[topic.into()]).await?,
             (None, _) => client.all_topics().await?,
         };
+
         let all = topics.iter().flat_map(|topic| topic.names().zip(topic.partitions.values()));
         let here = all.filter(|(_, it)| self.broker_id.is_none_or(|id| it.replicas.contains(&id)));
         Ok(here.map(|(name, _)| name).collect())
     }
 }
 
-/// For each of these producers, the partitions to which a coordinator will yet send a marker.
+/// For each producer, the partitions to which its coordinator will still send a marker.
 async fn known(
     client: &Client,
     producers: BTreeSet<i64>,
 ) -> anyhow::Result<BTreeMap<i64, Vec<TopicPartition>>> {
     let mut known = BTreeMap::new();
-    // An empty filter would ask for all.
+    // An empty filter would list all transactions.
     if producers.is_empty() {
         return Ok(known);
     }
+
     let request =
         ListTransactionsRequest { producer_id_filters: Vec::from_iter(producers), ..Default::default() };
     for (_, listed) in client.transactions(&request).await? {
@@ -145,7 +150,9 @@ impl Abort {
                 return Err(Usage(needed.to_owned()).into());
             }
         };
-        // A producer that has never had a marker shows -1. Every real coordinator has 0 or more.
+
+        // The epoch is -1 if no marker was ever written for the producer. Valid coordinator epochs start at
+        // 0.
         let marker = Marker { coordinator_epoch: marker.coordinator_epoch.max(0), ..marker };
         client
             .abort(&partition, marker)
@@ -164,6 +171,7 @@ async fn beginning_at(client: &Client, partition: &TopicPartition, offset: i64) 
              the start offsets"
         )
     })?;
+
     Ok(Marker {
         producer_id: found.producer_id,
         producer_epoch: found.producer_epoch.try_into()?,

@@ -129,6 +129,7 @@ async fn list(client: &Client, request: &ListTransactionsRequest, out: Output) -
 async fn describe(client: &Client, id: &Str, out: Output) -> anyhow::Result<()> {
     let (coordinator, it) = client.transaction(id).await.with_context(|| format!("transactional id {id}"))?;
     let began = Some(it.transaction_start_time_ms).filter(|time| *time >= 0);
+
     let columns = [
         ("CoordinatorId", json!(coordinator)),
         ("TransactionalId", json!(&**id)),
@@ -161,6 +162,7 @@ async fn describe_producers(
             json!(start),
         ]
     });
+
     let head = [
         "ProducerId",
         "ProducerEpoch",
@@ -173,7 +175,7 @@ async fn describe_producers(
     Ok(())
 }
 
-/// The partitions that have yet to get the transaction's marker, sorted.
+/// The partitions that have not received the transaction's marker yet, sorted.
 fn partitions_of(transaction: &TransactionState) -> Vec<TopicPartition> {
     let topics = transaction.topics.iter();
     let mut all: Vec<_> = topics
@@ -183,7 +185,7 @@ fn partitions_of(transaction: &TransactionState) -> Vec<TopicPartition> {
     all
 }
 
-/// Prints padded cells, each with a tab behind it; or an object for each row.
+/// Prints padded, tab-terminated cells, or one JSON object per row.
 fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [Value; N]>, out: Output) {
     let mut lines = vec![head.map(str::to_owned)];
     for row in rows {
@@ -191,6 +193,7 @@ fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [Value;
         let names = head.map(|name| java::field_name(&name.replace("(min)", "Minutes")));
         out.json(&names.into_iter().zip(row).collect());
     }
+
     let widths: [_; N] = std::array::from_fn(|at| width(lines.iter().filter_map(|line| line.get(at)), 0));
     for line in &lines {
         out.text(joined(line.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}\t")), ""));

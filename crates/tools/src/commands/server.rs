@@ -63,9 +63,9 @@ enum Action {
 }
 
 fn broker<T: AsRef<OsStr>>(arguments: impl IntoIterator<Item = T>) -> Command {
-    let beside =
-        std::env::current_exe().ok().map(|own| own.with_file_name(BROKER)).filter(|path| path.exists());
-    let mut command = Command::new(beside.unwrap_or_else(|| BROKER.into()));
+    let sibling =
+        std::env::current_exe().ok().map(|exe| exe.with_file_name(BROKER)).filter(|path| path.exists());
+    let mut command = Command::new(sibling.unwrap_or_else(|| BROKER.into()));
     command.args(arguments);
     command
 }
@@ -95,12 +95,12 @@ impl Tool for Storage {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         match self.action {
             Action::Info { config } => info(config, out),
-            Action::Known(known) => known.show(out),
+            Action::Known(action) => action.show(out),
             Action::Format { options } => Err(broker(["format"]).args(options).exec()).context(NO_BROKER),
             Action::RandomUuid => {
-                let said = broker(["random-uuid"]).stderr(Stdio::inherit()).output().context(NO_BROKER)?;
-                ensure!(said.status.success(), "ottla-broker random-uuid failed");
-                let id = String::from_utf8(said.stdout)?;
+                let output = broker(["random-uuid"]).stderr(Stdio::inherit()).output().context(NO_BROKER)?;
+                ensure!(output.status.success(), "ottla-broker random-uuid failed");
+                let id = String::from_utf8(output.stdout)?;
                 out.result(&json!({"id": id.trim()}), id.trim());
                 Ok(())
             }
@@ -130,7 +130,7 @@ fn info(file: PathBuf, out: Output) -> anyhow::Result<()> {
     }
 
     let found: Vec<_> =
-        directories.iter().filter(|it| it.is_dir()).map(|it| it.display().to_string()).collect();
+        directories.iter().filter(|dir| dir.is_dir()).map(|dir| dir.display().to_string()).collect();
     if !found.is_empty() {
         out.text(format!(
             "Found log director{}:\n  {}\n",
@@ -155,17 +155,20 @@ fn info(file: PathBuf, out: Output) -> anyhow::Result<()> {
 
 /// Checks that a directory's `meta.properties` has the same cluster ID and node ID as the `first` one.
 fn compare(directory: &Path, first: &mut Option<BTreeMap<String, String>>) -> anyhow::Result<()> {
-    let shown = directory.display();
+    let path = directory.display();
     let file = directory.join("meta.properties");
-    ensure!(directory.exists(), "{shown} does not exist");
-    ensure!(directory.is_dir(), "{shown} is not a directory");
-    ensure!(file.exists(), "{shown} is not formatted.");
+    ensure!(directory.exists(), "{path} does not exist");
+    ensure!(directory.is_dir(), "{path} is not a directory");
+    ensure!(file.exists(), "{path} is not formatted.");
 
-    let own = Properties::of_file(Some(&file))?.0;
-    let first = first.get_or_insert_with(|| own.clone());
-    for what in ["cluster", "node"] {
-        let key = format!("{what}.id");
-        ensure!(first.get(&key) == own.get(&key), "Mismatched {what} IDs between storage directories.");
+    let properties = Properties::of_file(Some(&file))?.0;
+    let first = first.get_or_insert_with(|| properties.clone());
+    for kind in ["cluster", "node"] {
+        let key = format!("{kind}.id");
+        ensure!(
+            first.get(&key) == properties.get(&key),
+            "Mismatched {kind} IDs between storage directories."
+        );
     }
     Ok(())
 }

@@ -65,17 +65,17 @@ impl Tool for ShareConsumerPerfTest {
         }
 
         let start = Tally { at: java::now(), ..Tally::default() };
-        let tallies = self.read(&properties, start, out)?;
-        let sum = tallies.iter().fold(start, |sum, it| Tally {
-            at: sum.at.max(it.at),
-            records: sum.records + it.records,
-            bytes: sum.bytes + it.bytes,
+        let member_totals = self.read(&properties, start, out)?;
+        let sum = member_totals.iter().fold(start, |sum, member| Tally {
+            at: sum.at.max(member.at),
+            records: sum.records + member.records,
+            bytes: sum.bytes + member.bytes,
         });
 
-        for (number, tally) in (1..=self.threads).zip(tallies).filter(|_| self.show_consumer_stats) {
+        for (number, totals) in (1..=self.threads).zip(member_totals).filter(|_| self.show_consumer_stats) {
             let id = self.client_id(&properties, number);
-            let opening = format!("Share consumer {number} having client id {id} consumption metrics- ");
-            self.show(start, Tally { at: sum.at, ..tally }, Some(number), (&opening, ""), out);
+            let prefix = format!("Share consumer {number} having client id {id} consumption metrics- ");
+            self.show(start, Tally { at: sum.at, ..totals }, Some(number), (&prefix, ""), out);
         }
         self.load.warn_if_short(sum.records, out);
         self.show(start, sum, None, ("", ""), out);
@@ -95,22 +95,34 @@ impl ShareConsumerPerfTest {
         thread::scope(|scope| {
             let mut threads = Vec::new();
             for number in 1..=self.threads {
-                let mut own = properties.clone();
-                own.set("client.id", self.client_id(properties, number));
+                let mut member_properties = properties.clone();
+                member_properties.set("client.id", self.client_id(properties, number));
                 let worker = Worker { test: self, number, start, total, out };
-                threads.push(thread::Builder::new().spawn_scoped(scope, move || worker.run(&own))?);
+                threads.push(
+                    thread::Builder::new().spawn_scoped(scope, move || worker.run(&member_properties))?,
+                );
             }
 
-            threads.into_iter().map(|it| it.join().map_err(|_| anyhow!("a thread has panicked"))?).collect()
+            threads
+                .into_iter()
+                .map(|handle| handle.join().map_err(|_| anyhow!("a thread has panicked"))?)
+                .collect()
         })
     }
 
     /// Prints the rates between two snapshots, for one member or for all.
-    fn show(&self, since: Tally, now: Tally, member: Option<u16>, (opening, end): (&str, &str), out: Output) {
+    fn show(
+        &self,
+        since: Tally,
+        now: Tally,
+        member: Option<u16>,
+        (prefix, suffix): (&str, &str),
+        out: Output,
+    ) {
         let mib = |bytes: usize| bytes as f64 / 1_048_576.0;
         let time = now.at - since.at;
         let [mib_rate, rate] = [mib(now.bytes - since.bytes), (now.records - since.records) as f64]
-            .map(|it| it * 1000.0 / time.max(1) as f64);
+            .map(|amount| amount * 1000.0 / time.max(1) as f64);
         let total = mib(now.bytes);
         let records = now.records;
 
@@ -121,7 +133,7 @@ impl ShareConsumerPerfTest {
         let [from, to] = [since.at, now.at].map(|at| java::date(at, &self.load.date_format));
         out.result(
             &json,
-            format!("{opening}{from}, {to}, {total:.4}, {mib_rate:.4}, {rate:.4}, {records}, {time}{end}"),
+            format!("{prefix}{from}, {to}, {total:.4}, {mib_rate:.4}, {rate:.4}, {records}, {time}{suffix}"),
         );
     }
 }
@@ -131,48 +143,51 @@ impl Worker<'_> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(async {
             let mut consumer = ShareConsumer::new(properties, &self.test.topic)?;
-            let tally = self.read(&mut consumer).await;
+            let totals = self.read(&mut consumer).await;
             let closed = consumer.close(CLOSING).await;
             closed.iter().flatten().for_each(Acknowledged::warn);
-            tally.and_then(|tally| closed.map(|_| tally))
+            totals.and_then(|totals| closed.map(|_| totals))
         })
     }
 
     /// Consumes until the members together reach the record count, or `--timeout` expires. Always processes a
     /// whole fetch response.
     async fn read(&self, consumer: &mut ShareConsumer) -> anyhow::Result<Tally> {
-        let load = &self.test.load;
+        let options = &self.test.load;
         let mut total = self.total.subscribe();
-        let mut tally = self.start;
-        let mut shown = self.start;
+        let mut totals = self.start;
+        let mut last_report = self.start;
         let mut last_record = Instant::now();
         loop {
             tokio::select! {
                 biased;
-                _ = total.wait_for(|total| *total >= load.wanted()) => break,
-                () = sleep_until(last_record + Duration::from_millis(load.timeout.into())) => break,
+                _ = total.wait_for(|total| *total >= options.wanted()) => break,
+                () = sleep_until(last_record + Duration::from_millis(options.timeout.into())) => break,
                 polled = consumer.poll() => polled?.iter().for_each(Acknowledged::warn),
             }
 
-            let before = tally.records;
-            while let Some(it) = consumer.next()? {
-                consumer.acknowledge(&it, Verdict::Accept);
-                tally.records += 1;
-                tally.bytes +=
-                    [it.record.key, it.record.value].iter().flatten().map(Bytes::len).sum::<usize>();
+            let before = totals.records;
+            while let Some(consumed) = consumer.next()? {
+                consumer.acknowledge(&consumed, Verdict::Accept);
+                totals.records += 1;
+                totals.bytes += [consumed.record.key, consumed.record.value]
+                    .iter()
+                    .flatten()
+                    .map(Bytes::len)
+                    .sum::<usize>();
             }
 
-            if tally.records > before {
-                self.total.send_modify(|total| *total += tally.records - before);
-                (last_record, tally.at) = (Instant::now(), java::now());
-                if load.show_detailed_stats && tally.at - shown.at >= load.reporting_interval {
-                    let since = std::mem::replace(&mut shown, tally);
-                    let end = format!(" for share consumer {}", self.number);
-                    self.test.show(since, tally, Some(self.number), ("", &end), self.out);
+            if totals.records > before {
+                self.total.send_modify(|total| *total += totals.records - before);
+                (last_record, totals.at) = (Instant::now(), java::now());
+                if options.show_detailed_stats && totals.at - last_report.at >= options.reporting_interval {
+                    let since = std::mem::replace(&mut last_report, totals);
+                    let suffix = format!(" for share consumer {}", self.number);
+                    self.test.show(since, totals, Some(self.number), ("", &suffix), self.out);
                 }
             }
         }
 
-        Ok(Tally { at: java::now(), ..tally })
+        Ok(Tally { at: java::now(), ..totals })
     }
 }

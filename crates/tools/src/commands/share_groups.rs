@@ -19,10 +19,10 @@ const KIND: Kind = Kind::Share;
 
 /// Lists, describes and deletes share groups, and resets their offsets.
 #[derive(Debug, Parser)]
-#[command(mut_arg("shift_by", |it| it.hide(true).conflicts_with("action")))]
-#[command(mut_arg("by_duration", |it| it.hide(true).conflicts_with("action")))]
-#[command(mut_arg("all_topics", |it| it.conflicts_with_all(["topic", "from_file"])))]
-#[command(mut_arg("from_file", |it| it.conflicts_with("topic")))]
+#[command(mut_arg("shift_by", |arg| arg.hide(true).conflicts_with("action")))]
+#[command(mut_arg("by_duration", |arg| arg.hide(true).conflicts_with("action")))]
+#[command(mut_arg("all_topics", |arg| arg.conflicts_with_all(["topic", "from_file"])))]
+#[command(mut_arg("from_file", |arg| arg.conflicts_with("topic")))]
 pub struct ShareGroups {
     #[command(flatten)]
     brokers: Brokers,
@@ -35,76 +35,76 @@ impl Tool for ShareGroups {
     const FAILED: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
-        let verbs = &self.verbs;
-        demand!(!verbs.delete_offsets || !verbs.topic.is_empty(), "--delete-offsets needs --topic");
-        verbs.check(KIND)?;
+        let options = &self.verbs;
+        demand!(!options.delete_offsets || !options.topic.is_empty(), "--delete-offsets needs --topic");
+        options.check(KIND)?;
 
-        let client = &verbs.patient(self.brokers.client()?);
+        let client = &options.patient(self.brokers.client()?);
         match () {
-            () if verbs.list => verbs.show_list(client, KIND, out).await,
-            () if verbs.describe => self.describe(client, out).await,
-            () if verbs.delete => {
-                delete::groups(client, KIND, &verbs.chosen(client, KIND).await?).await?.tell(out)
+            () if options.list => options.show_list(client, KIND, out).await,
+            () if options.describe => self.describe(client, out).await,
+            () if options.delete => {
+                delete::groups(client, KIND, &options.chosen(client, KIND).await?).await?.tell(out)
             }
-            () if verbs.reset_offsets => self.reset(client, &verbs.only_group()?, out).await,
-            () => self.delete_offsets(client, &verbs.only_group()?, out).await,
+            () if options.reset_offsets => self.reset(client, &options.only_group()?, out).await,
+            () => self.delete_offsets(client, &options.only_group()?, out).await,
         }
     }
 }
 
 impl ShareGroups {
     async fn describe(&self, client: &Client, out: Output) -> anyhow::Result<()> {
-        let verbs = &self.verbs;
+        let options = &self.verbs;
         let mut groups = Vec::new();
-        for id in verbs.chosen(client, KIND).await? {
+        for id in options.chosen(client, KIND).await? {
             groups.push(client.share_group(&id).await?);
         }
 
         for group in &groups {
-            if group.state == "Empty" && (verbs.members || verbs.state.is_some()) {
+            if group.state == "Empty" && (options.members || options.state.is_some()) {
                 eprintln!("\nShare group '{}' has no active members.", group.id);
             }
             match () {
-                () if verbs.members => show_members(group, verbs.verbose, out),
-                () if verbs.state.is_some() => show_state(group, verbs.verbose, out),
-                () => show_offsets(&group.id, &client.share_starts(&group.id).await?, verbs.verbose, out),
+                () if options.members => show_members(group, options.verbose, out),
+                () if options.state.is_some() => show_state(group, options.verbose, out),
+                () => show_offsets(&group.id, &client.share_starts(&group.id).await?, options.verbose, out),
             }
         }
         Ok(())
     }
 
     async fn reset(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<()> {
-        let verbs = &self.verbs;
-        let described = found(client.share_group(group).await)?;
-        if described.as_ref().is_some_and(|it| !it.members.is_empty()) {
+        let options = &self.verbs;
+        let description = found(client.share_group(group).await)?;
+        if description.as_ref().is_some_and(|group| !group.members.is_empty()) {
             return Err(Told(format!(
                 "share group {group} has active members: stop them before you reset its offsets"
             ))
             .into());
         }
 
-        let starts = if described.is_some() { client.share_starts(group).await? } else { BTreeMap::new() };
+        let starts = if description.is_some() { client.share_starts(group).await? } else { BTreeMap::new() };
         let current: Offsets =
-            starts.iter().filter_map(|(it, start)| Some((it.clone(), start.offset?))).collect();
-        let partitions = verbs.scope(client, starts.into_keys().collect()).await?;
-        let offsets = verbs.plan(client, group, &partitions, &current, out).await?;
+            starts.iter().filter_map(|(partition, start)| Some((partition.clone(), start.offset?))).collect();
+        let partitions = options.scope(client, starts.into_keys().collect()).await?;
+        let offsets = options.plan(client, group, &partitions, &current, out).await?;
 
-        if verbs.reset.execute && !offsets.is_empty() {
+        if options.reset.execute && !offsets.is_empty() {
             client.move_share_starts(group, &offsets).await?;
         }
-        verbs.show_plans(KIND, (!offsets.is_empty()).then_some((group, offsets)).as_slice(), out);
+        options.show_plans(KIND, (!offsets.is_empty()).then_some((group, offsets)).as_slice(), out);
         Ok(())
     }
 
     async fn delete_offsets(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<()> {
-        let mut topics: Vec<Str> = self.verbs.topic.iter().map(|it| it.as_str().into()).collect();
+        let mut topics: Vec<Str> = self.verbs.topic.iter().map(|topic| topic.as_str().into()).collect();
         topics.sort();
         topics.dedup();
 
         let mut outcomes = match client.delete_share_starts(group, &topics).await {
-            Err(ClientError::Refused(refusal)) => {
-                complain(out, refusal.to_string())?;
-                topics.into_iter().map(|topic| (topic, Err(refusal.clone()))).collect()
+            Err(ClientError::Refused(group_error)) => {
+                complain(out, group_error.to_string())?;
+                topics.into_iter().map(|topic| (topic, Err(group_error.clone()))).collect()
             }
             outcomes => outcomes?,
         };
@@ -116,13 +116,13 @@ impl ShareGroups {
             out.json(&json!({"topic": &**topic, "error": error}));
             rows.push([
                 topic.to_string(),
-                error.map_or("Successful".to_owned(), |it| format!("Error: {it}")),
+                error.map_or("Successful".to_owned(), |message| format!("Error: {message}")),
             ]);
         }
         show(&table(&[grown("TOPIC", 15), fixed("STATUS", 0)], &rows), out);
 
         ensure!(
-            out == Output::Text || outcomes.iter().all(|it| it.1.is_ok()),
+            out == Output::Text || outcomes.iter().all(|outcome| outcome.1.is_ok()),
             "failed to delete some offsets"
         );
         Ok(())
@@ -148,12 +148,14 @@ fn show_offsets(group: &str, starts: &BTreeMap<TopicPartition, ShareStart>, verb
     ];
 
     let mut rows = Vec::new();
-    for (it, &ShareStart { offset, leader_epoch, lag }) in starts {
+    for (topic_partition, &ShareStart { offset, leader_epoch, lag }) in starts {
         out.json(
-            &it.with(json!({"group": group, "leaderEpoch": leader_epoch, "startOffset": offset, "lag": lag})),
+            &topic_partition.with(
+                json!({"group": group, "leaderEpoch": leader_epoch, "startOffset": offset, "lag": lag}),
+            ),
         );
-        let topic = it.topic.to_string();
-        let partition = it.partition.to_string();
+        let topic = topic_partition.topic.to_string();
+        let partition = topic_partition.partition.to_string();
         rows.push([group.to_owned(), topic, partition, or(leader_epoch, "-"), or(offset, "-"), or(lag, "-")]);
     }
     show(&table(&columns, &rows), out);
@@ -172,7 +174,7 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
 
     let mut rows = Vec::new();
     for member in &group.members {
-        let assigned: Vec<_> = member.assigned.iter().map(|it| it.with(json!({}))).collect();
+        let assigned: Vec<_> = member.assigned.iter().map(|partition| partition.with(json!({}))).collect();
         out.json(&json!({
             "group": &*group.id, "consumerId": &*member.id, "host": &*member.host,
             "clientId": &*member.client_id, "epoch": member.epoch, "assignment": assigned,

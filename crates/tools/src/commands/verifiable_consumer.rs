@@ -94,12 +94,16 @@ impl Tool for VerifiableConsumer {
 }
 
 fn tell(name: &str, partitions: &[TopicPartition]) {
-    event(name, &json!({"partitions": Value::from_iter(partitions.iter().map(|it| it.with(json!({}))))}));
+    event(
+        name,
+        &json!({"partitions": Value::from_iter(partitions.iter().map(|partition| partition.with(json!({}))))}),
+    );
 }
 
 /// Prints a `record_data` event.
 pub(super) fn tell_record(Consumed { partition, record, .. }: &Consumed) {
-    let text = |field: &Option<Bytes>| field.as_ref().map(|it| String::from_utf8_lossy(it).into_owned());
+    let text =
+        |field: &Option<Bytes>| field.as_ref().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     let fields = json!({"key": text(&record.key), "value": text(&record.value), "offset": record.offset});
     event("record_data", &partition.with(fields));
 }
@@ -139,30 +143,31 @@ impl VerifiableConsumer {
     }
 
     async fn read(&self, consumer: &mut Consumer) -> anyhow::Result<()> {
-        let mut left = u64::try_from(self.max_messages).unwrap_or(u64::MAX);
-        while left > 0 {
+        let mut remaining = u64::try_from(self.max_messages).unwrap_or(u64::MAX);
+        while remaining > 0 {
             match consumer.poll().await? {
                 Some(Rebalance::Assigned(partitions)) => tell("partitions_assigned", &partitions),
                 Some(Rebalance::Revoked(partitions)) => tell("partitions_revoked", &partitions),
                 None => {}
             }
 
-            let runs = self.take(consumer, left.min(AT_ONCE))?;
-            let count: u64 = runs.values().map(|(count, ..)| count).sum();
+            let ranges = self.take(consumer, remaining.min(AT_ONCE))?;
+            let count: u64 = ranges.values().map(|(count, ..)| count).sum();
             if count == 0 {
                 continue;
             }
 
-            left -= count;
-            let summaries = runs.iter().map(|(it, (count, min, max))| {
-                it.with(json!({"count": count, "minOffset": min, "maxOffset": max}))
+            remaining -= count;
+            let summaries = ranges.iter().map(|(partition, (count, min, max))| {
+                partition.with(json!({"count": count, "minOffset": min, "maxOffset": max}))
             });
             event("records_consumed", &json!({"count": count, "partitions": Value::from_iter(summaries)}));
 
             if !self.enable_autocommit {
-                let offsets = Value::from_iter(
-                    runs.iter().map(|(it, (.., max))| it.with(json!({"offset": max.saturating_add(1)}))),
-                );
+                let offsets =
+                    Value::from_iter(ranges.iter().map(|(partition, (.., max))| {
+                        partition.with(json!({"offset": max.saturating_add(1)}))
+                    }));
                 match consumer.commit().await {
                     Ok(()) => event("offsets_committed", &json!({"offsets": offsets, "success": true})),
                     Err(error) => event(
@@ -180,19 +185,19 @@ impl VerifiableConsumer {
     fn take(
         &self,
         consumer: &mut Consumer,
-        most: u64,
+        limit: u64,
     ) -> anyhow::Result<BTreeMap<TopicPartition, (u64, i64, i64)>> {
-        let mut runs = BTreeMap::new();
-        for _ in 0..most {
+        let mut ranges = BTreeMap::new();
+        for _ in 0..limit {
             let Some(consumed) = consumer.next()? else { break };
             if self.verbose {
                 tell_record(&consumed);
             }
 
             let Consumed { partition, record, .. } = consumed;
-            let (count, _, last) = runs.entry(partition).or_insert((0, record.offset, 0));
+            let (count, _, last) = ranges.entry(partition).or_insert((0, record.offset, 0));
             (*count, *last) = (*count + 1, record.offset);
         }
-        Ok(runs)
+        Ok(ranges)
     }
 }

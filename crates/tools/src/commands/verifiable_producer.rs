@@ -72,16 +72,16 @@ impl Tool for VerifiableProducer {
         let mut producer = Producer::connect(&properties, &self.topic).await?;
         let mut signals = Signals::catch()?;
 
-        let began = Instant::now();
+        let started_at = Instant::now();
         let mut counts = (0, 0);
         event("startup_complete", &json!({}));
-        let sent = signals.unless(self.send(&mut producer, began, &mut counts)).await;
+        let sent = signals.unless(self.send(&mut producer, started_at, &mut counts)).await;
         let flushed = signals.unless(producer.flush()).await;
 
         let sent_count = counts.0;
         let acked = counts.1 + self.report(&mut producer);
         event("shutdown_complete", &json!({}));
-        let rate = acked as f64 / began.elapsed().as_secs_f64();
+        let rate = acked as f64 / started_at.elapsed().as_secs_f64();
         event(
             "tool_data",
             &json!({"sent": sent_count, "acked": acked, "target_throughput": self.throughput, "avg_throughput": rate}),
@@ -94,12 +94,12 @@ impl VerifiableProducer {
     async fn send(
         &self,
         producer: &mut Producer<Tag>,
-        began: Instant,
+        started_at: Instant,
         (sent, acked): &mut (u64, u64),
     ) -> anyhow::Result<()> {
         let shift = if self.message_create_time < 0 { 0 } else { self.message_create_time - java::now() };
         while *sent < u64::try_from(self.max_messages).unwrap_or(u64::MAX) {
-            if producer.keep_rate(self.throughput.into(), began, *sent).await? {
+            if producer.keep_rate(self.throughput.into(), started_at, *sent).await? {
                 let key =
                     self.repeating_keys.map(|count| sent.checked_rem(count).unwrap_or(*sent).to_string());
                 let value =
@@ -122,7 +122,7 @@ impl VerifiableProducer {
 
     /// Prints an event for each completed send. Returns the number of acknowledged records.
     fn report(&self, producer: &mut Producer<Tag>) -> u64 {
-        let tell = |((key, value), outcome): (Tag, crate::producer::Outcome)| {
+        let report_delivery = |((key, value), outcome): (Tag, crate::producer::Outcome)| {
             let topic = &self.topic;
             match &outcome {
                 Ok((partition, offset)) => event(
@@ -136,6 +136,6 @@ impl VerifiableProducer {
             }
             u64::from(outcome.is_ok())
         };
-        producer.deliveries().map(tell).sum()
+        producer.deliveries().map(report_delivery).sum()
     }
 }

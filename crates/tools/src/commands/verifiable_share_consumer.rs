@@ -54,7 +54,7 @@ pub struct VerifiableShareConsumer {
 
 fn verdict(word: &str) -> Result<Verdict, &'static str> {
     let found = VERDICTS.iter().find(|(name, _)| name.eq_ignore_ascii_case(word.trim()));
-    found.map(|(_, verdict)| *verdict).ok_or("expected accept, release, reject or renew")
+    found.map(|(_, ack_type)| *ack_type).ok_or("expected accept, release, reject or renew")
 }
 
 impl Tool for VerifiableShareConsumer {
@@ -64,7 +64,7 @@ impl Tool for VerifiableShareConsumer {
         if !self.ack_pattern.is_empty() {
             demand!(self.commits(), "--ack-pattern needs --acknowledgement-mode sync or async");
             demand!(
-                self.ack_pattern.iter().any(|it| *it != Verdict::Renew),
+                self.ack_pattern.iter().any(|ack_type| *ack_type != Verdict::Renew),
                 "--ack-pattern must not consist only of renew"
             );
         }
@@ -104,30 +104,33 @@ impl VerifiableShareConsumer {
     async fn read(&self, consumer: &mut ShareConsumer) -> anyhow::Result<()> {
         self.set_strategy().await?;
 
-        let mut left = usize::try_from(self.max_messages).unwrap_or(usize::MAX);
+        let mut remaining = usize::try_from(self.max_messages).unwrap_or(usize::MAX);
         // The acquired records, and how often their locks have been renewed.
-        let mut held = Vec::new();
+        let mut acquired = Vec::new();
         let mut renewals = 0;
-        while left > 0 {
-            if held.is_empty() {
-                left = left.saturating_sub(self.tell_acknowledged(&consumer.poll().await?));
-                let arrived = std::iter::from_fn(|| consumer.next().transpose()).take_while(|_| left > 0);
-                (held, renewals) = (arrived.collect::<anyhow::Result<_>>()?, 0);
+        while remaining > 0 {
+            if acquired.is_empty() {
+                remaining = remaining.saturating_sub(self.tell_acknowledged(&consumer.poll().await?));
+                let arrived =
+                    std::iter::from_fn(|| consumer.next().transpose()).take_while(|_| remaining > 0);
+                (acquired, renewals) = (arrived.collect::<anyhow::Result<_>>()?, 0);
             }
 
-            self.tell_consumed(&held);
-            held.retain(|it| {
-                let verdict = self.verdict_on(it.record.offset, renewals);
-                consumer.acknowledge(it, verdict);
-                verdict == Verdict::Renew
+            self.tell_consumed(&acquired);
+            acquired.retain(|consumed| {
+                let ack_type = self.verdict_on(consumed.record.offset, renewals);
+                consumer.acknowledge(consumed, ack_type);
+                ack_type == Verdict::Renew
             });
             renewals += 1;
 
             if self.commits() {
                 let acknowledged = consumer.commit().await?;
-                left = left.saturating_sub(self.tell_acknowledged(&acknowledged));
-                held.retain(|held| {
-                    acknowledged.iter().any(|it| it.partition == held.partition && it.error.is_none())
+                remaining = remaining.saturating_sub(self.tell_acknowledged(&acknowledged));
+                acquired.retain(|record| {
+                    acknowledged
+                        .iter()
+                        .any(|result| result.partition == record.partition && result.error.is_none())
                 });
             }
         }
@@ -135,15 +138,16 @@ impl VerifiableShareConsumer {
     }
 
     fn verdict_on(&self, offset: i64, renewals: usize) -> Verdict {
-        let place = usize::try_from(offset).unwrap_or_default().wrapping_add(renewals);
-        let chosen = place.checked_rem(self.ack_pattern.len()).and_then(|at| self.ack_pattern.get(at));
+        let position = usize::try_from(offset).unwrap_or_default().wrapping_add(renewals);
+        let chosen =
+            position.checked_rem(self.ack_pattern.len()).and_then(|index| self.ack_pattern.get(index));
         chosen.copied().unwrap_or(Verdict::Accept)
     }
 
     fn tell_consumed(&self, records: &[Consumed]) {
         records.iter().filter(|_| self.verbose).for_each(tell_record);
         let partitions = records.chunk_by(|one, other| one.partition == other.partition).filter_map(|run| {
-            let offsets: Vec<_> = run.iter().map(|it| it.record.offset).collect();
+            let offsets: Vec<_> = run.iter().map(|consumed| consumed.record.offset).collect();
             Some(run.first()?.partition.with(json!({"count": run.len(), "offsets": offsets})))
         });
 
@@ -157,14 +161,14 @@ impl VerifiableShareConsumer {
 
     /// Prints `offsets_acknowledged` events. Returns the number of successfully acknowledged offsets.
     fn tell_acknowledged(&self, all: &[Acknowledged]) -> usize {
-        let mut counted = 0;
-        for Acknowledged { partition, verdicts, error } in all {
+        let mut total = 0;
+        for Acknowledged { partition, verdicts: acks, error } in all {
             let mut offsets = Vec::new();
             let mut counts = BTreeMap::<_, usize>::new();
-            for (run, verdict) in &verdicts.0 {
-                offsets.extend(run.clone());
-                if let Some((name, _)) = VERDICTS.iter().find(|(_, known)| known == verdict) {
-                    *counts.entry(*name).or_default() += run.clone().count();
+            for (range, ack_type) in &acks.0 {
+                offsets.extend(range.clone());
+                if let Some((name, _)) = VERDICTS.iter().find(|(_, known)| known == ack_type) {
+                    *counts.entry(*name).or_default() += range.clone().count();
                 }
             }
 
@@ -178,10 +182,10 @@ impl VerifiableShareConsumer {
             ];
             event(
                 "offsets_acknowledged",
-                &fields.into_iter().filter_map(|(name, it)| Some((name, it?))).collect(),
+                &fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
             );
-            counted += if error.is_none() { offsets.len() } else { 0 };
+            total += if error.is_none() { offsets.len() } else { 0 };
         }
-        counted
+        total
     }
 }

@@ -35,31 +35,41 @@ impl Assignor {
 
     /// Returns each member's partitions, given each member's subscribed topics and each topic's partition
     /// count.
-    pub fn assign(self, members: &[Vec<Str>], sizes: &BTreeMap<Str, usize>) -> Vec<Vec<TopicPartition>> {
-        let mut shares = vec![Vec::new(); members.len()];
-        let mut turn = 0;
-        for (topic, size) in sizes {
-            let readers: Vec<_> = (0..members.len())
-                .filter(|at| members.get(*at).is_some_and(|it| it.contains(topic)))
+    pub fn assign(
+        self,
+        members: &[Vec<Str>],
+        partition_counts: &BTreeMap<Str, usize>,
+    ) -> Vec<Vec<TopicPartition>> {
+        let mut assignments = vec![Vec::new(); members.len()];
+        let mut next_member = 0;
+        for (topic, size) in partition_counts {
+            let subscribers: Vec<_> = (0..members.len())
+                .filter(|index| members.get(*index).is_some_and(|topics| topics.contains(topic)))
                 .collect();
-            let runs = readers.iter().enumerate().flat_map(|(nth, reader)| {
-                std::iter::repeat_n(*reader, size / readers.len() + usize::from(nth < size % readers.len()))
+            let range_owners = subscribers.iter().enumerate().flat_map(|(nth, member)| {
+                std::iter::repeat_n(
+                    *member,
+                    size / subscribers.len() + usize::from(nth < size % subscribers.len()),
+                )
             });
 
-            for (partition, in_run) in (0..).zip(runs) {
-                let in_turn = readers
+            for (partition, range_owner) in (0..).zip(range_owners) {
+                let round_robin_owner = subscribers
                     .iter()
-                    .find(|reader| **reader >= turn)
-                    .or(readers.first())
+                    .find(|member| **member >= next_member)
+                    .or(subscribers.first())
                     .copied()
-                    .unwrap_or(in_run);
-                turn = in_turn + 1;
-                let share = shares.get_mut(if self == Self::Range { in_run } else { in_turn });
-                share.into_iter().for_each(|share| share.push(TopicPartition::new(topic, partition)));
+                    .unwrap_or(range_owner);
+                next_member = round_robin_owner + 1;
+                let assignment =
+                    assignments.get_mut(if self == Self::Range { range_owner } else { round_robin_owner });
+                assignment
+                    .into_iter()
+                    .for_each(|assignment| assignment.push(TopicPartition::new(topic, partition)));
             }
         }
 
-        shares
+        assignments
     }
 }
 
@@ -69,14 +79,14 @@ mod tests {
     use crate::output::joined;
 
     #[test]
-    fn each_partition_goes_to_one_of_its_readers() {
+    fn assigns_each_partition_to_one_subscriber() {
         let members = [vec!["a".into(), "b".into()], vec!["a".into(), "b".into()], vec!["c".into()]];
         let sizes = BTreeMap::from([("a".into(), 3), ("b".into(), 3), ("unread".into(), 1)]);
-        let shares = |assignor: Assignor| {
-            Vec::from_iter(assignor.assign(&members, &sizes).iter().map(|it| joined(it, " ")))
+        let assignments = |assignor: Assignor| {
+            Vec::from_iter(assignor.assign(&members, &sizes).iter().map(|partitions| joined(partitions, " ")))
         };
 
-        assert_eq!(shares(Assignor::Range), ["a-0 a-1 b-0 b-1", "a-2 b-2", ""]);
-        assert_eq!(shares(Assignor::RoundRobin), ["a-0 a-2 b-1", "a-1 b-0 b-2", ""]);
+        assert_eq!(assignments(Assignor::Range), ["a-0 a-1 b-0 b-1", "a-2 b-2", ""]);
+        assert_eq!(assignments(Assignor::RoundRobin), ["a-0 a-2 b-1", "a-1 b-0 b-2", ""]);
     }
 }

@@ -50,12 +50,12 @@ impl Fetched {
         bytes: &Bytes,
         mut aborted: Vec<AbortedTransaction>,
     ) -> Result<Self, BatchError> {
-        let whole = batches(bytes).filter(|batch| !matches!(batch, Err(BatchError::Truncated { .. })));
-        aborted.sort_by_key(|it| std::cmp::Reverse(it.first_offset));
+        let complete = batches(bytes).filter(|batch| !matches!(batch, Err(BatchError::Truncated { .. })));
+        aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
         Ok(Self {
             partition,
             position,
-            batches: whole.collect::<Result<_, _>>()?,
+            batches: complete.collect::<Result<_, _>>()?,
             records: None,
             aborted,
             aborting: BTreeSet::new(),
@@ -67,8 +67,9 @@ impl Fetched {
         loop {
             if let Some((batch, records)) = &mut self.records {
                 let position = self.position;
-                if let Some(record) =
-                    records.find(|it| it.as_ref().map_or(true, |it| it.offset >= position)).transpose()?
+                if let Some(record) = records
+                    .find(|result| result.as_ref().map_or(true, |record| record.offset >= position))
+                    .transpose()?
                 {
                     self.position = record.offset.saturating_add(1);
                     return Ok(Some(Consumed {
@@ -97,7 +98,9 @@ impl Fetched {
     }
 
     fn is_hidden(&mut self, Batch { header, .. }: &Batch) -> bool {
-        while let Some(begun) = self.aborted.pop_if(|it| it.first_offset <= header.last_offset()) {
+        while let Some(begun) =
+            self.aborted.pop_if(|transaction| transaction.first_offset <= header.last_offset())
+        {
             self.aborting.insert(begun.producer_id);
         }
         if header.is_control() {
@@ -133,7 +136,7 @@ mod tests {
         )?;
 
         let read: anyhow::Result<Vec<_>> = std::iter::from_fn(|| fetched.next(false).transpose()).collect();
-        Ok((read?.iter().map(|it| it.record.offset).collect(), fetched.position))
+        Ok((read?.iter().map(|consumed| consumed.record.offset).collect(), fetched.position))
     }
 
     fn log() -> Vec<u8> {
@@ -142,14 +145,14 @@ mod tests {
     }
 
     #[test]
-    fn markers_aborted_records_and_a_cut_batch_are_passed_over() {
+    fn skips_markers_aborted_records_and_a_truncated_batch() {
         let bytes = [&log()[..], &batch(10, 2, false)[..65]].concat();
         assert_eq!(offsets(&bytes, 1).unwrap(), (vec![1, 6, 7], 10));
     }
 
     proptest! {
         #[test]
-        fn damaged_batches_never_give_an_offset_twice(at in 0..log().len(), byte: u8) {
+        fn corrupt_batches_never_repeat_an_offset(at in 0..log().len(), byte: u8) {
             let mut bytes = log();
             bytes[at] = byte;
             if let Ok((read, _)) = offsets(&bytes, 0) {

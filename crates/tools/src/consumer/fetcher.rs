@@ -108,11 +108,13 @@ impl Fetcher {
 
     /// The next offset to consume, for each partition whose position is resolved.
     pub fn offsets(&self) -> BTreeMap<TopicPartition, i64> {
-        let known = self.positions.iter().filter_map(|(it, position)| match position {
-            Position::Offset(offset) => Some((it.clone(), *offset)),
+        let known = self.positions.iter().filter_map(|(partition, position)| match position {
+            Position::Offset(offset) => Some((partition.clone(), *offset)),
             _ => None,
         });
-        known.chain(self.fetched.iter().map(|(_, it)| (it.partition.clone(), it.position))).collect()
+        known
+            .chain(self.fetched.iter().map(|(_, fetched)| (fetched.partition.clone(), fetched.position)))
+            .collect()
     }
 
     /// Returns the next buffered record.
@@ -133,20 +135,20 @@ impl Fetcher {
     }
 
     /// Waits for a fetch response, at most until `deadline`.
-    pub async fn fetch(&mut self, mut due: Instant) -> anyhow::Result<()> {
+    pub async fn fetch(&mut self, mut deadline: Instant) -> anyhow::Result<()> {
         if !self.fetched.is_empty() {
             return Ok(());
         }
 
         if !self.unresolved.is_empty() {
             self.find().await?;
-            due = due.min(self.patient_until);
+            deadline = deadline.min(self.patient_until);
         }
 
         self.ask();
         tokio::select! {
-            Some((leader, answer)) = self.under_way.next() => self.take(leader, answer),
-            () = sleep_until(due) => Ok(()),
+            Some((leader, result)) = self.under_way.next() => self.take(leader, result),
+            () = sleep_until(deadline) => Ok(()),
         }
     }
 
@@ -159,40 +161,42 @@ impl Fetcher {
 
         let mut by_time = BTreeMap::<i64, Vec<TopicPartition>>::new();
         let mut leaders = Vec::new();
-        for (it, found) in self.client.partitions(self.unresolved.iter()).await? {
+        for (partition, found) in self.client.partitions(self.unresolved.iter()).await? {
             let found = found
                 .map(Some)
-                .or_else(|refusal| if refusal.code.is_retriable() { Ok(None) } else { Err(refusal) })?;
-            let Some(leader) = found.and_then(|it| it.leader) else { continue };
-            let time = match self.positions.get(&it) {
+                .or_else(|error| if error.code.is_retriable() { Ok(None) } else { Err(error) })?;
+            let Some(leader) = found.and_then(|metadata| metadata.leader) else { continue };
+            let time = match self.positions.get(&partition) {
                 Some(Position::Time(time)) => Some(*time),
                 Some(Position::Reset) => Some(self.reset.with_context(|| {
                     format!(
-                        "{it} has no valid offset, and auto.offset.reset is none: set it to \
+                        "{partition} has no valid offset, and auto.offset.reset is none: set it to \
                          earliest or latest"
                     )
                 })?),
                 _ => None,
             };
-            time.into_iter().for_each(|time| by_time.entry(time).or_default().push(it.clone()));
-            leaders.push((it, leader));
+            time.into_iter().for_each(|time| by_time.entry(time).or_default().push(partition.clone()));
+            leaders.push((partition, leader));
         }
 
         for (time, partitions) in by_time {
-            for (it, offset) in
+            for (partition, offset) in
                 self.client.offsets_at(&partitions, time, self.request.isolation_level == 1).await?
             {
-                let offset = offset.with_context(|| it.to_string())?;
-                self.positions
-                    .insert(it, if offset < 0 { Position::Time(LATEST) } else { Position::Offset(offset) });
+                let offset = offset.with_context(|| partition.to_string())?;
+                self.positions.insert(
+                    partition,
+                    if offset < 0 { Position::Time(LATEST) } else { Position::Offset(offset) },
+                );
             }
         }
 
-        for (it, leader) in leaders {
-            if let Some(Position::Offset(offset)) = self.positions.get(&it)
-                && self.unresolved.remove(&it)
+        for (partition, leader) in leaders {
+            if let Some(Position::Offset(offset)) = self.positions.get(&partition)
+                && self.unresolved.remove(&partition)
             {
-                self.sessions.entry(leader).or_default().seek(&it, *offset);
+                self.sessions.entry(leader).or_default().seek(&partition, *offset);
             }
         }
         Ok(())
@@ -205,35 +209,39 @@ impl Fetcher {
             let client = Rc::clone(&self.client);
             let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
             let call = async move { client.call(&client.address_of(leader)?, &request, wait).await };
-            self.under_way.push(call.map(move |answer| (leader, answer)).boxed_local());
+            self.under_way.push(call.map(move |result| (leader, result)).boxed_local());
         }
     }
 
-    fn take(&mut self, leader: i32, answer: Result<FetchResponse>) -> anyhow::Result<()> {
+    fn take(&mut self, leader: i32, result: Result<FetchResponse>) -> anyhow::Result<()> {
         let session = self.sessions.entry(leader).or_default();
-        let lost = [ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch];
-        if answer.as_ref().is_ok_and(|it| lost.map(ErrorCode::code).contains(&it.error_code)) {
+        let session_errors = [ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch];
+        if result
+            .as_ref()
+            .is_ok_and(|response| session_errors.map(ErrorCode::code).contains(&response.error_code))
+        {
             session.restart();
             return Ok(());
         }
 
-        let response = match answer.and_then(|it| Ok(check(it.error_code, None).map(|()| it)?)) {
-            Ok(response) => response,
-            Err(error) => {
-                self.unresolved.extend(session.clear());
-                if !error.may_pass() {
-                    return Err(error.into());
+        let response =
+            match result.and_then(|response| Ok(check(response.error_code, None).map(|()| response)?)) {
+                Ok(response) => response,
+                Err(error) => {
+                    self.unresolved.extend(session.clear());
+                    if !error.may_pass() {
+                        return Err(error.into());
+                    }
+                    self.client.warn(&error);
+                    return Ok(());
                 }
-                self.client.warn(&error);
-                return Ok(());
-            }
-        };
+            };
 
         session.advance(response.session_id);
         for topic in response.responses {
             for data in topic.partitions {
-                let it = TopicPartition::new(&topic.topic, data.partition_index);
-                self.take_partition(leader, &it, data).with_context(|| it.to_string())?;
+                let partition = TopicPartition::new(&topic.topic, data.partition_index);
+                self.take_partition(leader, &partition, data).with_context(|| partition.to_string())?;
             }
         }
         Ok(())
@@ -242,25 +250,25 @@ impl Fetcher {
     fn take_partition(
         &mut self,
         leader: i32,
-        it: &TopicPartition,
+        partition: &TopicPartition,
         data: PartitionData,
     ) -> anyhow::Result<()> {
         let session = self.sessions.entry(leader).or_default();
-        let Some(position) = session.offset(it) else { return Ok(()) };
-        if let Err(refusal) = check(data.error_code, None) {
-            if refusal.code == ErrorCode::OffsetOutOfRange {
-                self.positions.insert(it.clone(), Position::Reset);
-            } else if !refusal.code.is_retriable() {
-                return Err(refusal.into());
+        let Some(position) = session.offset(partition) else { return Ok(()) };
+        if let Err(error) = check(data.error_code, None) {
+            if error.code == ErrorCode::OffsetOutOfRange {
+                self.positions.insert(partition.clone(), Position::Reset);
+            } else if !error.code.is_retriable() {
+                return Err(error.into());
             }
-            session.remove(it);
-            self.unresolved.insert(it.clone());
+            session.remove(partition);
+            self.unresolved.insert(partition.clone());
             return Ok(());
         }
 
         let bytes = data.records.unwrap_or_default().read()?;
         let aborted = data.aborted_transactions.unwrap_or_default();
-        self.fetched.push_back((leader, Fetched::new(it.clone(), position, &bytes, aborted)?));
+        self.fetched.push_back((leader, Fetched::new(partition.clone(), position, &bytes, aborted)?));
         Ok(())
     }
 }

@@ -41,22 +41,22 @@ impl Tool for ConsumerGroups {
             return Ok(());
         }
 
-        let verbs = &self.verbs;
-        demand!(verbs.list || self.kind.is_none(), "--type requires --list");
-        demand!(!verbs.delete_offsets || !verbs.topic.is_empty(), "--delete-offsets needs --topic");
-        verbs.check(KIND)?;
+        let options = &self.verbs;
+        demand!(options.list || self.kind.is_none(), "--type requires --list");
+        demand!(!options.delete_offsets || !options.topic.is_empty(), "--delete-offsets needs --topic");
+        options.check(KIND)?;
 
-        let client = verbs.patient(self.nodes.client()?);
-        if verbs.list {
+        let client = options.patient(self.nodes.client()?);
+        if options.list {
             return self.list(&client, out).await;
         }
 
-        let groups = verbs.chosen(&client, KIND).await?;
+        let groups = options.chosen(&client, KIND).await?;
         match () {
-            () if verbs.describe => describe::describe(&client, &groups, verbs, out).await,
-            () if verbs.delete => delete::groups(&client, KIND, &groups).await?.tell(out),
-            () if verbs.reset_offsets => self.reset(&client, &groups, out).await,
-            () => delete::offsets(&client, &verbs.only_group()?, Vec::new(), &verbs.topic, out).await,
+            () if options.describe => describe::describe(&client, &groups, options, out).await,
+            () if options.delete => delete::groups(&client, KIND, &groups).await?.tell(out),
+            () if options.reset_offsets => self.reset(&client, &groups, out).await,
+            () => delete::offsets(&client, &options.only_group()?, Vec::new(), &options.topic, out).await,
         }
     }
 }
@@ -88,7 +88,7 @@ impl ConsumerGroups {
     }
 
     async fn reset(&self, client: &Client, groups: &[Str], out: Output) -> anyhow::Result<()> {
-        let verbs = &self.verbs;
+        let options = &self.verbs;
         let mut plans = Vec::new();
         for group in groups {
             let state = found(client.group(group).await)?.map(|group| group.state);
@@ -98,13 +98,13 @@ impl ConsumerGroups {
             }
 
             let current = committed(client, group).await?;
-            let partitions = verbs.scope(client, current.keys().cloned().collect()).await?;
-            let offsets = verbs.plan(client, group, &partitions, &current, out).await?;
-            verbs.commit(client, group, &offsets).await?;
+            let partitions = options.scope(client, current.keys().cloned().collect()).await?;
+            let offsets = options.plan(client, group, &partitions, &current, out).await?;
+            options.commit(client, group, &offsets).await?;
             plans.push((group, offsets));
         }
 
-        verbs.show_plans(KIND, &plans, out);
+        options.show_plans(KIND, &plans, out);
         Ok(())
     }
 }

@@ -21,19 +21,19 @@ fn broker(id: i32) -> Resource {
 /// Throttles the source and target brokers of this plan and of the reassignments in progress.
 pub async fn between_brokers(
     client: &Client,
-    (current, wanted): (&Plan, &Plan),
-    moving: &BTreeMap<TopicPartition, Reassignment>,
+    (current, plan): (&Plan, &Plan),
+    in_progress: &BTreeMap<TopicPartition, Reassignment>,
     rate: i64,
 ) -> Result<()> {
     let mut topics = BTreeMap::<&Str, [BTreeSet<String>; 2]>::new();
     let mut brokers = BTreeSet::new();
-    for name in moving.keys().chain(wanted.replicas.keys()) {
-        let (all, adding) = match moving.get(name) {
-            Some(it) => (it.replicas.clone(), it.adding_replicas.clone()),
+    for name in in_progress.keys().chain(plan.replicas.keys()) {
+        let (all, adding) = match in_progress.get(name) {
+            Some(reassignment) => (reassignment.replicas.clone(), reassignment.adding_replicas.clone()),
             None => (current.replicas.get(name).cloned().unwrap_or_default(), Vec::new()),
         };
         let sources: Vec<_> = all.into_iter().filter(|id| !adding.contains(id)).collect();
-        let targets = wanted
+        let targets = plan
             .replicas
             .get(name)
             .unwrap_or(&adding)
@@ -42,8 +42,8 @@ pub async fn between_brokers(
             .copied()
             .collect();
 
-        for (listed, ids) in topics.entry(&name.topic).or_default().iter_mut().zip([sources, targets]) {
-            listed.extend(ids.iter().map(|id| format!("{}:{id}", name.partition)));
+        for (throttled, ids) in topics.entry(&name.topic).or_default().iter_mut().zip([sources, targets]) {
+            throttled.extend(ids.iter().map(|id| format!("{}:{id}", name.partition)));
             brokers.extend(ids);
         }
     }
@@ -61,8 +61,8 @@ pub async fn between_brokers(
 }
 
 /// Throttles moves between log directories on the affected brokers.
-pub async fn between_directories(client: &Client, wanted: &Plan, rate: i64) -> Result<()> {
-    set(client, wanted.directories.keys().map(|replica| replica.0).collect(), &[DIRECTORY_RATE], Some(rate))
+pub async fn between_directories(client: &Client, plan: &Plan, rate: i64) -> Result<()> {
+    set(client, plan.directories.keys().map(|replica| replica.0).collect(), &[DIRECTORY_RATE], Some(rate))
         .await
 }
 

@@ -15,19 +15,21 @@ use crate::output::{Output, joined, or};
 const UNREADABLE: i8 = 2;
 
 /// Shows the offsets, the members or the state of each group.
-pub async fn groups(client: &Client, ids: &[Str], verbs: &Verbs, out: Output) -> anyhow::Result<()> {
+pub async fn groups(client: &Client, ids: &[Str], options: &Verbs, out: Output) -> anyhow::Result<()> {
     for id in ids {
         let mut group = described(client, id, false).await?;
         group.members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
         let lines = match () {
-            () if verbs.state.is_some() => state(&group, &client.coordinator(id).await?, verbs.verbose, out),
-            () if verbs.members => members(&group, verbs.verbose, out),
-            () => offsets(client, &group, verbs.verbose, out).await?,
+            () if options.state.is_some() => {
+                state(&group, &client.coordinator(id).await?, options.verbose, out)
+            }
+            () if options.members => members(&group, options.verbose, out),
+            () => offsets(client, &group, options.verbose, out).await?,
         };
 
         if !group.members.is_empty() {
             out.text(lines.join("\n"));
-        } else if verbs.state.is_some() {
+        } else if options.state.is_some() {
             out.text(format!("\nError: Streams group '{id}' has no active members.\n{}", lines.join("\n")));
         }
     }
@@ -36,7 +38,7 @@ pub async fn groups(client: &Client, ids: &[Str], verbs: &Verbs, out: Output) ->
 
 /// Shows the description of each group's topology.
 pub async fn topologies(client: &Client, ids: &[Str], out: Output) -> anyhow::Result<()> {
-    let mut lacking = Vec::new();
+    let mut missing = Vec::new();
     for id in ids {
         let group = described(client, id, true).await?;
         if let Some(text) = group.topology_description.as_ref().map(topology::text) {
@@ -50,13 +52,13 @@ pub async fn topologies(client: &Client, ids: &[Str], out: Output) -> anyhow::Re
             }
             _ => format!("\nError: No topology description is stored for streams group '{id}'."),
         });
-        lacking.push(id);
+        missing.push(id);
     }
 
-    match lacking.is_empty() {
+    match missing.is_empty() {
         true => Ok(()),
         false => {
-            Err(Told(format!("the brokers returned no topology description for {}", joined(lacking, ", ")))
+            Err(Told(format!("the brokers returned no topology description for {}", joined(missing, ", ")))
                 .into())
         }
     }
@@ -104,31 +106,36 @@ fn members(group: &DescribedGroup, verbose: bool, out: Output) -> Vec<String> {
     ];
 
     let mut rows = Vec::new();
-    for it in &group.members {
+    for member in &group.members {
         out.json(&json!({
-            "group": &*group.group_id, "member": &*it.member_id, "epoch": it.member_epoch, "process": &*it.process_id,
-            "clientId": &*it.client_id, "host": &*it.client_host, "assignment": tasks_as_json(&it.assignment),
-            "targetAssignment": tasks_as_json(&it.target_assignment),
+            "group": &*group.group_id, "member": &*member.member_id, "epoch": member.member_epoch, "process": &*member.process_id,
+            "clientId": &*member.client_id, "host": &*member.client_host, "assignment": tasks_as_json(&member.assignment),
+            "targetAssignment": tasks_as_json(&member.target_assignment),
         }));
-        let target = if verbose { tasks_as_text("TARGET-", &it.target_assignment) } else { String::new() };
+        let target =
+            if verbose { tasks_as_text("TARGET-", &member.target_assignment) } else { String::new() };
         rows.push([
             group.group_id.to_string(),
             group.assignment_epoch.to_string(),
-            or(group.topology.as_ref().map(|it| it.epoch), "-"),
-            it.member_id.to_string(),
-            if it.is_classic { "classic" } else { "streams" }.to_owned(),
-            it.member_epoch.to_string(),
-            it.process_id.to_string(),
-            it.client_id.to_string(),
-            tasks_as_text("", &it.assignment) + &target,
+            or(group.topology.as_ref().map(|topology| topology.epoch), "-"),
+            member.member_id.to_string(),
+            if member.is_classic { "classic" } else { "streams" }.to_owned(),
+            member.member_epoch.to_string(),
+            member.process_id.to_string(),
+            member.client_id.to_string(),
+            tasks_as_text("", &member.assignment) + &target,
         ]);
     }
 
     table(&columns, &rows)
 }
 
-fn roles(it: &Assignment) -> [(&'static str, &Vec<TaskIds>); 3] {
-    [("active", &it.active_tasks), ("standby", &it.standby_tasks), ("warmup", &it.warmup_tasks)]
+fn roles(assignment: &Assignment) -> [(&'static str, &Vec<TaskIds>); 3] {
+    [
+        ("active", &assignment.active_tasks),
+        ("standby", &assignment.standby_tasks),
+        ("warmup", &assignment.warmup_tasks),
+    ]
 }
 
 /// Formats tasks as `ACTIVE: 0:[0,1]; 1:[0]; STANDBY: 1:[1]; `.
@@ -136,7 +143,7 @@ fn tasks_as_text(prefix: &str, assignment: &Assignment) -> String {
     let mut text = String::new();
     for (role, tasks) in roles(assignment).into_iter().filter(|(_, tasks)| !tasks.is_empty()) {
         let tasks =
-            tasks.iter().map(|it| format!("{}:[{}]; ", it.subtopology_id, joined(&it.partitions, ",")));
+            tasks.iter().map(|ids| format!("{}:[{}]; ", ids.subtopology_id, joined(&ids.partitions, ",")));
         text += &format!("{prefix}{}: {}", role.to_uppercase(), joined(tasks, ""));
     }
     text
@@ -144,7 +151,7 @@ fn tasks_as_text(prefix: &str, assignment: &Assignment) -> String {
 
 fn tasks_as_json(assignment: &Assignment) -> Value {
     let by_subtopology = |tasks: &[TaskIds]| -> Value {
-        tasks.iter().map(|it| (&*it.subtopology_id, json!(it.partitions))).collect()
+        tasks.iter().map(|ids| (&*ids.subtopology_id, json!(ids.partitions))).collect()
     };
     roles(assignment).into_iter().map(|(role, tasks)| (role, by_subtopology(tasks))).collect()
 }
@@ -163,28 +170,34 @@ async fn offsets(client: &Client, group: &DescribedGroup, verbose: bool, out: Ou
     ];
 
     let id = &group.group_id;
-    let mut shown = topology::active_partitions(group);
+    let mut partitions = topology::active_partitions(group);
     let committed = client.committed(id).await?;
-    shown.extend(
-        committed.keys().filter(|it| out == Output::Json && topology::is_read(group, &it.topic)).cloned(),
+    partitions.extend(
+        committed
+            .keys()
+            .filter(|partition| out == Output::Json && topology::is_read(group, &partition.topic))
+            .cloned(),
     );
 
     // Skip leaderless partitions, for which ListOffsets would be retried until the timeout.
-    let mut led = client.partitions(&shown).await?;
-    led.retain(|_, found| found.as_ref().is_ok_and(|it| it.leader.is_some()));
-    let starts = client.offsets_at(led.keys(), EARLIEST, false).await?;
-    let ends = client.offsets_at(led.keys(), LATEST, false).await?;
+    let mut with_leader = client.partitions(&partitions).await?;
+    with_leader.retain(|_, metadata| metadata.as_ref().is_ok_and(|partition| partition.leader.is_some()));
+    let starts = client.offsets_at(with_leader.keys(), EARLIEST, false).await?;
+    let ends = client.offsets_at(with_leader.keys(), LATEST, false).await?;
 
     let mut rows = Vec::new();
-    for it in &shown {
-        let [start, end] = [&starts, &ends].map(|offsets| offsets.get(it).and_then(|it| it.clone().ok()));
-        let (offset, epoch) = committed.get(it).map_or((None, None), |it| (Some(it.offset), it.leader_epoch));
+    for topic_partition in &partitions {
+        let [start, end] = [&starts, &ends]
+            .map(|offsets| offsets.get(topic_partition).and_then(|result| result.clone().ok()));
+        let (offset, epoch) = committed
+            .get(topic_partition)
+            .map_or((None, None), |commit| (Some(commit.offset), commit.leader_epoch));
         let lag = end.zip(offset.or(start)).map(|(end, offset)| end.saturating_sub(offset));
-        out.json(&it.with(json!({
+        out.json(&topic_partition.with(json!({
             "group": &**id, "currentOffset": offset, "leaderEpoch": epoch, "logEndOffset": end, "lag": lag,
         })));
-        let topic = it.topic.to_string();
-        let partition = it.partition.to_string();
+        let topic = topic_partition.topic.to_string();
+        let partition = topic_partition.partition.to_string();
         rows.push([
             id.to_string(),
             topic,

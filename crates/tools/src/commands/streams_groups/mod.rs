@@ -21,8 +21,8 @@ const KIND: Kind = Kind::Streams;
 
 /// Lists, describes and deletes streams groups, and resets their offsets.
 #[derive(Debug, Parser)]
-#[command(mut_arg("topic", |it| it.long("input-topic")))]
-#[command(mut_arg("all_topics", |it| it.long("all-input-topics").help("Use every input topic in which the group has offsets")))]
+#[command(mut_arg("topic", |arg| arg.long("input-topic")))]
+#[command(mut_arg("all_topics", |arg| arg.long("all-input-topics").help("Use every input topic in which the group has offsets")))]
 pub struct StreamsGroups {
     #[command(flatten)]
     brokers: Brokers,
@@ -45,19 +45,19 @@ impl Tool for StreamsGroups {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         self.check()?;
 
-        let verbs = &self.verbs;
-        let client = &verbs.patient(self.brokers.client()?);
-        if verbs.list {
-            return verbs.show_list(client, KIND, out).await;
+        let options = &self.verbs;
+        let client = &options.patient(self.brokers.client()?);
+        if options.list {
+            return options.show_list(client, KIND, out).await;
         }
 
-        let groups = verbs.chosen(client, KIND).await?;
+        let groups = options.chosen(client, KIND).await?;
         match () {
             () if self.topology => describe::topologies(client, &groups, out).await,
-            () if verbs.describe => describe::groups(client, &groups, verbs, out).await,
-            () if verbs.delete => self.delete(client, &groups, out).await,
-            () if verbs.reset_offsets => self.reset(client, &groups, out).await,
-            () => self.delete_offsets(client, &verbs.only_group()?, out).await,
+            () if options.describe => describe::groups(client, &groups, options, out).await,
+            () if options.delete => self.delete(client, &groups, out).await,
+            () if options.reset_offsets => self.reset(client, &groups, out).await,
+            () => self.delete_offsets(client, &options.only_group()?, out).await,
         }
     }
 }
@@ -69,10 +69,11 @@ async fn described(client: &Client, id: &Str, include_topology_description: bool
         include_topology_description,
         ..Default::default()
     };
-    let mut answer =
-        client.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
+    let mut response = client
+        .ask_coordinator(id, &request, |response| response.groups.first().map_or(0, |group| group.error_code))
+        .await?;
 
-    let group = answer.groups.pop().unwrap_or_default();
+    let group = response.groups.pop().unwrap_or_default();
     check(group.error_code, group.error_message.as_ref())?;
     Ok(group)
 }
@@ -80,7 +81,7 @@ async fn described(client: &Client, id: &Str, include_topology_description: bool
 /// The partitions of input topics in which a group has offsets.
 async fn inputs(client: &Client, id: &Str, current: &Offsets) -> Result<Vec<TopicPartition>> {
     let group = described(client, id, false).await?;
-    Ok(current.keys().filter(|it| topology::is_input(&group, &it.topic)).cloned().collect())
+    Ok(current.keys().filter(|partition| topology::is_input(&group, &partition.topic)).cloned().collect())
 }
 
 /// The internal topics that are safe to delete. Skips, with a warning, topics whose names do not follow the
@@ -106,7 +107,7 @@ async fn delete_topics(
     let mut failed = Vec::new();
     if !topics.is_empty() {
         for (topic, outcome) in client.delete_topics(topics).await? {
-            let error = outcome.err().map(|refusal| refusal.to_string());
+            let error = outcome.err().map(|error| error.to_string());
             out.json(&json!({"group": group, "internalTopic": &*topic, "error": error}));
             failed.extend(error.map(|error| (topic, error)));
         }
@@ -116,42 +117,43 @@ async fn delete_topics(
 
 impl StreamsGroups {
     fn check(&self) -> anyhow::Result<()> {
-        let verbs = &self.verbs;
+        let options = &self.verbs;
         let reset = &self.verbs.reset;
-        demand!(verbs.describe || !self.topology, "--topology requires --describe");
+        demand!(options.describe || !self.topology, "--topology requires --describe");
         demand!(
-            verbs.reset_offsets || !(reset.dry_run || reset.execute),
+            options.reset_offsets || !(reset.dry_run || reset.execute),
             "--dry-run and --execute require --reset-offsets"
         );
         demand!(
-            !verbs.delete_offsets || reset.all_topics || !verbs.topic.is_empty(),
+            !options.delete_offsets || reset.all_topics || !options.topic.is_empty(),
             "specify --input-topic or --all-input-topics"
         );
         demand!(
-            !self.delete_all_internal_topics || verbs.delete || reset.execute,
+            !self.delete_all_internal_topics || options.delete || reset.execute,
             "--delete-all-internal-topics requires --delete, or --reset-offsets with --execute"
         );
         demand!(
             self.delete_internal_topic.is_empty() || self.delete_all_internal_topics || reset.execute,
             "--delete-internal-topic requires --reset-offsets with --execute"
         );
-        verbs.check(KIND)
+        options.check(KIND)
     }
 
     async fn delete(&self, client: &Client, groups: &[Str], out: Output) -> anyhow::Result<()> {
         // Collect the internal topics first, because deleting a group also deletes its topology.
-        let mut doomed = Vec::new();
+        let mut to_delete = Vec::new();
         for id in groups.iter().filter(|_| self.delete_all_internal_topics) {
-            let group = found(described(client, id, false).await)?.filter(|it| it.members.is_empty());
-            doomed.extend(group.map(|it| (id, internal_topics(&it, out))));
+            let group = found(described(client, id, false).await)?.filter(|group| group.members.is_empty());
+            to_delete.extend(group.map(|group| (id, internal_topics(&group, out))));
         }
 
         let deletion = delete::groups(client, KIND, groups).await?;
-        doomed.retain(|(id, topics)| !topics.is_empty() && deletion.deleted().any(|it| it == *id));
-        let names = joined(doomed.iter().map(|it| it.0), "', '");
+        to_delete
+            .retain(|(id, topics)| !topics.is_empty() && deletion.deleted().any(|deleted| deleted == *id));
+        let names = joined(to_delete.iter().map(|entry| entry.0), "', '");
 
         let mut failures = Vec::new();
-        for (id, topics) in doomed {
+        for (id, topics) in to_delete {
             let failed = delete_topics(client, id, topics, out).await?;
             failed
                 .iter()
@@ -188,7 +190,7 @@ impl StreamsGroups {
         let mut plans = Vec::new();
         for id in groups {
             let group = found(described(client, id, false).await)?;
-            if is_active(id, group.as_ref().map_or("Dead", |it| &it.group_state), out)? {
+            if is_active(id, group.as_ref().map_or("Dead", |group| &group.group_state), out)? {
                 plans.push((id, Offsets::new()));
                 continue;
             }
@@ -197,7 +199,7 @@ impl StreamsGroups {
 
             let topics = match group {
                 Some(group) if self.delete_all_internal_topics => internal_topics(&group, out),
-                Some(_) => self.delete_internal_topic.iter().map(|it| it.as_str().into()).collect(),
+                Some(_) => self.delete_internal_topic.iter().map(|topic| topic.as_str().into()).collect(),
                 None => Vec::new(),
             };
             if let Some((topic, reason)) = delete_topics(client, id, topics, out).await?.first() {
@@ -213,19 +215,19 @@ impl StreamsGroups {
     }
 
     async fn move_offsets(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<Offsets> {
-        let verbs = &self.verbs;
+        let options = &self.verbs;
         let current = committed(client, group).await?;
-        let all = if verbs.reset.all_topics { inputs(client, group, &current).await? } else { Vec::new() };
-        let mut partitions = verbs.scope(client, all).await?;
+        let all = if options.reset.all_topics { inputs(client, group, &current).await? } else { Vec::new() };
+        let mut partitions = options.scope(client, all).await?;
 
         client.partitions(&partitions).await?.into_values().try_for_each(|found| found.map(drop))?;
-        if !partitions.iter().all(|it| current.contains_key(it)) {
+        if !partitions.iter().all(|partition| current.contains_key(partition)) {
             complain(out, format!("One or more topics are not part of the group '{group}'."))?;
             partitions.clear();
         }
 
-        let offsets = verbs.plan(client, group, &partitions, &current, out).await?;
-        verbs.commit(client, group, &offsets).await?;
+        let offsets = options.plan(client, group, &partitions, &current, out).await?;
+        options.commit(client, group, &offsets).await?;
         Ok(offsets)
     }
 }

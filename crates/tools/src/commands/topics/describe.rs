@@ -59,46 +59,52 @@ impl Shown {
         }
 
         let resources: Vec<_> =
-            topics.iter().map(|it| Resource(ResourceKind::Topic, it.name.clone())).collect();
+            topics.iter().map(|topic| Resource(ResourceKind::Topic, topic.name.clone())).collect();
         let configs = client.configs(&resources).await?;
-        let moves = match client.reassignments().await {
+        let reassignments = match client.reassignments().await {
             Err(error) if error.is(ErrorCode::ClusterAuthorizationFailed) => BTreeMap::new(),
-            moves => moves?,
+            reassignments => reassignments?,
         };
 
         for (topic, configs) in topics.iter().zip(configs) {
-            let described = |(name, state)| Described { moving: moves.get(&name), name, state };
-            let partitions: Vec<_> = topic.names().zip(topic.partitions.values()).map(described).collect();
+            let describe_partition =
+                |(name, state)| Described { moving: reassignments.get(&name), name, state };
+            let partitions: Vec<_> =
+                topic.names().zip(topic.partitions.values()).map(describe_partition).collect();
             self.show(topic, partitions, &configs, out);
         }
         Ok(())
     }
 
     fn show(&self, topic: &Topic, mut partitions: Vec<Described<'_>>, configs: &[Config], out: Output) {
-        let set = configs.iter().filter(|it| it.config_source != DEFAULT);
-        let set: BTreeMap<_, _> = set.map(|it| (&*it.name, it.value.as_deref())).collect();
+        let overrides = configs.iter().filter(|config| config.config_source != DEFAULT);
+        let overrides: BTreeMap<_, _> =
+            overrides.map(|config| (&*config.name, config.value.as_deref())).collect();
         let factor = partitions.first().map_or(0, Described::replication_factor);
         let min_isr = configs
             .iter()
-            .find(|it| it.name == "min.insync.replicas")
-            .and_then(|it| it.value.as_ref()?.parse().ok());
+            .find(|config| config.name == "min.insync.replicas")
+            .and_then(|config| config.value.as_ref()?.parse().ok());
 
-        partitions.retain(|it| self.shows(it, min_isr.unwrap_or(1)));
-        if (self.topics_with_overrides && set.is_empty()) || (self.is_filtered() && partitions.is_empty()) {
+        partitions.retain(|partition| self.shows(partition, min_isr.unwrap_or(1)));
+        if (self.topics_with_overrides && overrides.is_empty())
+            || (self.is_filtered() && partitions.is_empty())
+        {
             return;
         }
 
         if !self.is_filtered() {
-            let pairs = joined(set.iter().map(|(key, value)| format!("{key}={}", or(*value, "null"))), ",");
+            let pairs =
+                joined(overrides.iter().map(|(key, value)| format!("{key}={}", or(*value, "null"))), ",");
             let name = &topic.name;
             let id = topic.id;
             let count = topic.partitions.len();
             out.text(format!("Topic: {name}\tTopicId: {id}\tPartitionCount: {count}\tReplicationFactor: {factor}\tConfigs: {pairs}"));
         }
-        partitions.iter().for_each(|it| out.text(it.line()));
+        partitions.iter().for_each(|partition| out.text(partition.line()));
         out.json(&json!({
             "topic": &*topic.name, "topicId": topic.id.to_string(), "partitionCount": topic.partitions.len(),
-            "replicationFactor": factor, "configs": set, "partitions": Value::from_iter(partitions.iter().map(Described::json)),
+            "replicationFactor": factor, "configs": overrides, "partitions": Value::from_iter(partitions.iter().map(Described::json)),
         }));
     }
 
@@ -111,11 +117,11 @@ impl Shown {
 
     fn shows(&self, partition: &Described<'_>, min_isr: usize) -> bool {
         let in_sync = partition.state.isr.len();
-        let is_led = partition.state.leader.is_some();
+        let has_leader = partition.state.leader.is_some();
         (!self.is_filtered() && !self.topics_with_overrides)
             || (self.under_replicated_partitions && in_sync < partition.replication_factor())
-            || (self.unavailable_partitions && !is_led)
-            || (self.under_min_isr_partitions && (!is_led || in_sync < min_isr))
+            || (self.unavailable_partitions && !has_leader)
+            || (self.under_min_isr_partitions && (!has_leader || in_sync < min_isr))
             || (self.at_min_isr_partitions && in_sync == min_isr)
     }
 }
@@ -123,18 +129,18 @@ impl Shown {
 impl Described<'_> {
     /// Replicas that are being added do not count yet.
     fn replication_factor(&self) -> usize {
-        let is_new = |id: &&i32| self.moving.is_some_and(|it| it.adding_replicas.contains(id));
+        let is_new = |id: &&i32| self.moving.is_some_and(|ongoing| ongoing.adding_replicas.contains(id));
         self.state.replicas.iter().filter(|id| !is_new(id)).count()
     }
 
     fn line(&self) -> String {
         let Partition { leader, replicas, isr, elr, last_known_elr } = self.state;
         let ids = |ids: &Vec<i32>| joined(ids, ",");
-        let moving = self.moving.map(|it| {
+        let reassignment = self.moving.map(|ongoing| {
             format!(
                 "\tAdding Replicas: {}\tRemoving Replicas: {}",
-                ids(&it.adding_replicas),
-                ids(&it.removing_replicas)
+                ids(&ongoing.adding_replicas),
+                ids(&ongoing.removing_replicas)
             )
         });
 
@@ -145,7 +151,7 @@ impl Described<'_> {
             or(*leader, "none"),
             ids(replicas),
             ids(isr),
-            moving.unwrap_or_default(),
+            reassignment.unwrap_or_default(),
             or(elr.as_ref().map(ids), "N/A"),
             or(last_known_elr.as_ref().map(ids), "N/A"),
         )
@@ -155,8 +161,8 @@ impl Described<'_> {
         let Partition { leader, replicas, isr, elr, last_known_elr } = self.state;
         json!({
             "partition": self.name.partition, "leader": leader, "replicas": replicas, "isr": isr, "elr": elr,
-            "lastKnownElr": last_known_elr, "addingReplicas": self.moving.map(|it| &it.adding_replicas),
-            "removingReplicas": self.moving.map(|it| &it.removing_replicas),
+            "lastKnownElr": last_known_elr, "addingReplicas": self.moving.map(|ongoing| &ongoing.adding_replicas),
+            "removingReplicas": self.moving.map(|ongoing| &ongoing.removing_replicas),
         })
     }
 }

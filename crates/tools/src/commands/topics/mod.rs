@@ -110,12 +110,12 @@ impl Topics {
             !self.alter || self.config.is_empty(),
             "--alter cannot change topic configs: use kafka-configs --alter"
         );
-        let is_placed_twice = self.create && self.replica_assignment.is_some() && self.partitions.is_some();
-        demand!(!is_placed_twice, "--replica-assignment determines the partition count: remove --partitions");
+        let has_conflict = self.create && self.replica_assignment.is_some() && self.partitions.is_some();
+        demand!(!has_conflict, "--replica-assignment determines the partition count: remove --partitions");
 
-        let named = (self.topic.is_some(), self.topic_id.is_some());
-        demand!(!self.if_exists || named != (false, false), "--if-exists needs --topic or --topic-id");
-        if self.describe && self.if_exists && named == (true, true) {
+        let specified = (self.topic.is_some(), self.topic_id.is_some());
+        demand!(!self.if_exists || specified != (false, false), "--if-exists needs --topic or --topic-id");
+        if self.describe && self.if_exists && specified == (true, true) {
             out.warning("Only topic id will be used when both --topic and --topic-id are specified and topicId is not Uuid.ZERO_UUID");
         }
         Ok(())
@@ -131,8 +131,8 @@ impl Topics {
         let id = self.id()?;
         let pattern = java::topic_pattern(self.topic.as_deref().unwrap_or(".*"))?;
         let mut topics = client.all_topics().await?;
-        topics.retain(|it| id.map_or_else(|| pattern.is_match(&it.name), |id| it.id == id));
-        topics.retain(|it| !(self.exclude_internal && it.is_internal));
+        topics.retain(|topic| id.map_or_else(|| pattern.is_match(&topic.name), |id| topic.id == id));
+        topics.retain(|topic| !(self.exclude_internal && topic.is_internal));
 
         match (id, self.topic.as_deref()) {
             _ if !topics.is_empty() || self.if_exists || self.list => Ok(topics),
@@ -157,22 +157,23 @@ impl Topics {
             timeout_ms: client.timeout_ms(),
             ..Default::default()
         };
-        let made = client.ask(&request).await?.topics.pop().unwrap_or_default();
-        match check(made.error_code, made.error_message.as_ref()) {
+        let result = client.ask(&request).await?.topics.pop().unwrap_or_default();
+        match check(result.error_code, result.error_message.as_ref()) {
             Ok(()) => {
                 out.result(&json!({"topic": &*name, "created": true}), format!("Created topic {name}."));
             }
-            Err(refusal) if self.if_not_exists && refusal.code == ErrorCode::TopicAlreadyExists => {
+            Err(error) if self.if_not_exists && error.code == ErrorCode::TopicAlreadyExists => {
                 out.json(&json!({"topic": &*name, "created": false}));
             }
-            Err(refusal) => bail!(refusal),
+            Err(error) => bail!(error),
         }
         Ok(())
     }
 
     fn new_topic(&self) -> anyhow::Result<CreatableTopic> {
-        let factor =
-            self.replication_factor.map_or(Some(-1), |it| i16::try_from(it).ok().filter(|it| *it > 0));
+        let factor = self
+            .replication_factor
+            .map_or(Some(-1), |factor| i16::try_from(factor).ok().filter(|factor| *factor > 0));
         let Some(replication_factor) = factor else { bail!("--replication-factor must be from 1 to 32767") };
         ensure!(self.partitions.is_none_or(|count| count > 0), "--partitions must be at least 1");
 
@@ -205,8 +206,8 @@ impl Topics {
     fn assignment(&self) -> anyhow::Result<Vec<Vec<i32>>> {
         let text = self.replica_assignment.as_deref().unwrap_or_default();
         let brokers = |partition: &str| partition.split(':').map(|id| id.trim().parse()).collect();
-        let read: Result<_, _> = text.split_terminator(',').map(brokers).collect();
-        read.or_else(|_| bail!("--replica-assignment {text}: expected broker IDs, such as 1:2,2:3"))
+        let parsed: Result<_, _> = text.split_terminator(',').map(brokers).collect();
+        parsed.or_else(|_| bail!("--replica-assignment {text}: expected broker IDs, such as 1:2,2:3"))
     }
 
     async fn grow(&self, client: &Client, topics: &[Topic], out: Output) -> anyhow::Result<()> {
@@ -234,7 +235,9 @@ impl Topics {
 }
 
 async fn delete(client: &Client, topics: &[Topic], out: Output) -> anyhow::Result<()> {
-    for (name, outcome) in client.delete_topics(topics.iter().map(|it| it.name.clone()).collect()).await? {
+    for (name, outcome) in
+        client.delete_topics(topics.iter().map(|topic| topic.name.clone()).collect()).await?
+    {
         outcome?;
         out.json(&json!({"topic": &*name, "deleted": true}));
     }

@@ -40,34 +40,36 @@ impl Find {
     pub async fn run(self, client: &Client, out: Output) -> anyhow::Result<()> {
         let producers = client.producers(&self.partitions(client).await?, self.broker_id).await?;
         let now = java::now();
-        let longest = i64::from(self.max_transaction_timeout) * MINUTE_MS;
+        let timeout_ms = i64::from(self.max_transaction_timeout) * MINUTE_MS;
         let all = producers
             .iter()
-            .flat_map(|(partition, producers)| producers.iter().map(move |it| (partition, it)));
-        let late: Vec<_> = all
-            .filter(|(_, it)| {
-                it.current_txn_start_offset >= 0 && now.saturating_sub(it.last_timestamp) > longest
+            .flat_map(|(partition, producers)| producers.iter().map(move |producer| (partition, producer)));
+        let candidates: Vec<_> = all
+            .filter(|(_, producer)| {
+                producer.current_txn_start_offset >= 0
+                    && now.saturating_sub(producer.last_timestamp) > timeout_ms
             })
             .collect();
 
-        let known = known(client, late.iter().map(|(_, it)| it.producer_id).collect()).await?;
-        let hanging = late.into_iter().filter(|(partition, it)| {
-            known.get(&it.producer_id).is_none_or(|known| !known.contains(partition))
+        let known =
+            known(client, candidates.iter().map(|(_, producer)| producer.producer_id).collect()).await?;
+        let hanging = candidates.into_iter().filter(|(partition, producer)| {
+            known.get(&producer.producer_id).is_none_or(|known| !known.contains(partition))
         });
 
-        let rows = hanging.map(|(partition, it)| {
+        let rows = hanging.map(|(partition, producer)| {
             [
                 json!(&*partition.topic),
                 json!(partition.partition),
-                json!(it.producer_id),
-                json!(it.producer_epoch),
-                json!(it.coordinator_epoch),
-                json!(it.current_txn_start_offset),
-                json!(it.last_timestamp),
-                json!(now.saturating_sub(it.last_timestamp) / MINUTE_MS),
+                json!(producer.producer_id),
+                json!(producer.producer_epoch),
+                json!(producer.coordinator_epoch),
+                json!(producer.current_txn_start_offset),
+                json!(producer.last_timestamp),
+                json!(now.saturating_sub(producer.last_timestamp) / MINUTE_MS),
             ]
         });
-        let head = [
+        let header = [
             "Topic",
             "Partition",
             "ProducerId",
@@ -77,7 +79,7 @@ impl Find {
             "LastTimestamp",
             "Duration(min)",
         ];
-        table(head, rows, out);
+        table(header, rows, out);
         Ok(())
     }
 
@@ -89,8 +91,9 @@ impl Find {
         };
 
         let all = topics.iter().flat_map(|topic| topic.names().zip(topic.partitions.values()));
-        let here = all.filter(|(_, it)| self.broker_id.is_none_or(|id| it.replicas.contains(&id)));
-        Ok(here.map(|(name, _)| name).collect())
+        let on_broker =
+            all.filter(|(_, partition)| self.broker_id.is_none_or(|id| partition.replicas.contains(&id)));
+        Ok(on_broker.map(|(name, _)| name).collect())
     }
 }
 
@@ -145,9 +148,9 @@ impl Abort {
                 Marker { producer_id, producer_epoch, coordinator_epoch }
             }
             _ => {
-                let needed =
+                let message =
                     "specify --start-offset, or --producer-id, --producer-epoch and --coordinator-epoch";
-                return Err(Usage(needed.to_owned()).into());
+                return Err(Usage(message.to_owned()).into());
             }
         };
 
@@ -164,7 +167,7 @@ impl Abort {
 async fn beginning_at(client: &Client, partition: &TopicPartition, offset: i64) -> anyhow::Result<Marker> {
     let mut producers =
         client.producers(std::slice::from_ref(partition), None).await?.into_values().flatten();
-    let found = producers.find(|it| offset >= 0 && it.current_txn_start_offset == offset);
+    let found = producers.find(|producer| offset >= 0 && producer.current_txn_start_offset == offset);
     let found = found.with_context(|| {
         format!(
             "no open transaction begins at offset {offset} of {partition}; describe-producers shows \

@@ -104,8 +104,8 @@ impl Tool for Transactions {
             Action::Abort(abort) => abort.run(&client).await,
             Action::FindHanging(find) => find.run(&client, out).await,
             Action::ForceTerminate { transactional_id } => {
-                let taken = client.take_over(&transactional_id.as_str().into(), client.timeout_ms()).await;
-                taken
+                let result = client.take_over(&transactional_id.as_str().into(), client.timeout_ms()).await;
+                result
                     .map(drop)
                     .with_context(|| format!("failed to terminate the transaction of {transactional_id}"))
             }
@@ -114,12 +114,12 @@ impl Tool for Transactions {
 }
 
 async fn list(client: &Client, request: &ListTransactionsRequest, out: Output) -> anyhow::Result<()> {
-    let rows = client.transactions(request).await?.into_iter().map(|(coordinator, it)| {
+    let rows = client.transactions(request).await?.into_iter().map(|(coordinator, transaction)| {
         [
-            json!(&*it.transactional_id),
+            json!(&*transaction.transactional_id),
             json!(coordinator),
-            json!(it.producer_id),
-            json!(&*it.transaction_state),
+            json!(transaction.producer_id),
+            json!(&*transaction.transaction_state),
         ]
     });
     table(["TransactionalId", "Coordinator", "ProducerId", "TransactionState"], rows, out);
@@ -127,21 +127,22 @@ async fn list(client: &Client, request: &ListTransactionsRequest, out: Output) -
 }
 
 async fn describe(client: &Client, id: &Str, out: Output) -> anyhow::Result<()> {
-    let (coordinator, it) = client.transaction(id).await.with_context(|| format!("transactional id {id}"))?;
-    let began = Some(it.transaction_start_time_ms).filter(|time| *time >= 0);
+    let (coordinator, transaction) =
+        client.transaction(id).await.with_context(|| format!("transactional id {id}"))?;
+    let start_ms = Some(transaction.transaction_start_time_ms).filter(|time| *time >= 0);
 
     let columns = [
         ("CoordinatorId", json!(coordinator)),
         ("TransactionalId", json!(&**id)),
-        ("ProducerId", json!(it.producer_id)),
-        ("ProducerEpoch", json!(it.producer_epoch)),
-        ("TransactionState", json!(&*it.transaction_state)),
-        ("TransactionTimeoutMs", json!(it.transaction_timeout_ms)),
-        ("CurrentTransactionStartTimeMs", json!(began)),
-        ("TransactionDurationMs", json!(began.map(|time| java::now() - time))),
-        ("TopicPartitions", partitions_of(&it).iter().map(ToString::to_string).collect()),
+        ("ProducerId", json!(transaction.producer_id)),
+        ("ProducerEpoch", json!(transaction.producer_epoch)),
+        ("TransactionState", json!(&*transaction.transaction_state)),
+        ("TransactionTimeoutMs", json!(transaction.transaction_timeout_ms)),
+        ("CurrentTransactionStartTimeMs", json!(start_ms)),
+        ("TransactionDurationMs", json!(start_ms.map(|time| java::now() - time))),
+        ("TopicPartitions", partitions_of(&transaction).iter().map(ToString::to_string).collect()),
     ];
-    table(columns.each_ref().map(|it| it.0), [columns.map(|it| it.1)], out);
+    table(columns.each_ref().map(|column| column.0), [columns.map(|column| column.1)], out);
     Ok(())
 }
 
@@ -151,19 +152,19 @@ async fn describe_producers(
     broker: Option<i32>,
     out: Output,
 ) -> anyhow::Result<()> {
-    let rows = client.producers(&[partition], broker).await?.into_values().flatten().map(|it| {
-        let start = Some(it.current_txn_start_offset).filter(|offset| *offset >= 0);
+    let rows = client.producers(&[partition], broker).await?.into_values().flatten().map(|producer| {
+        let start = Some(producer.current_txn_start_offset).filter(|offset| *offset >= 0);
         [
-            json!(it.producer_id),
-            json!(it.producer_epoch),
-            json!(it.coordinator_epoch),
-            json!(it.last_sequence),
-            json!(it.last_timestamp),
+            json!(producer.producer_id),
+            json!(producer.producer_epoch),
+            json!(producer.coordinator_epoch),
+            json!(producer.last_sequence),
+            json!(producer.last_timestamp),
             json!(start),
         ]
     });
 
-    let head = [
+    let header = [
         "ProducerId",
         "ProducerEpoch",
         "LatestCoordinatorEpoch",
@@ -171,7 +172,7 @@ async fn describe_producers(
         "LastTimestamp",
         "CurrentTransactionStartOffset",
     ];
-    table(head, rows, out);
+    table(header, rows, out);
     Ok(())
 }
 
@@ -179,22 +180,23 @@ async fn describe_producers(
 fn partitions_of(transaction: &TransactionState) -> Vec<TopicPartition> {
     let topics = transaction.topics.iter();
     let mut all: Vec<_> = topics
-        .flat_map(|it| it.partitions.iter().map(|number| TopicPartition::new(&it.topic, *number)))
+        .flat_map(|topic| topic.partitions.iter().map(|number| TopicPartition::new(&topic.topic, *number)))
         .collect();
     all.sort();
     all
 }
 
 /// Prints padded, tab-terminated cells, or one JSON object per row.
-fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [Value; N]>, out: Output) {
-    let mut lines = vec![head.map(str::to_owned)];
+fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [Value; N]>, out: Output) {
+    let mut lines = vec![header.map(str::to_owned)];
     for row in rows {
         lines.push(row.each_ref().map(cell));
-        let names = head.map(|name| java::field_name(&name.replace("(min)", "Minutes")));
+        let names = header.map(|name| java::field_name(&name.replace("(min)", "Minutes")));
         out.json(&names.into_iter().zip(row).collect());
     }
 
-    let widths: [_; N] = std::array::from_fn(|at| width(lines.iter().filter_map(|line| line.get(at)), 0));
+    let widths: [_; N] =
+        std::array::from_fn(|index| width(lines.iter().filter_map(|line| line.get(index)), 0));
     for line in &lines {
         out.text(joined(line.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}\t")), ""));
     }

@@ -1,5 +1,5 @@
-//! `ottla-broker`: start a node, or prepare its storage. Under the name of one of Kafka's tools it is that
-//! tool.
+//! `ottla-broker` starts a node or formats its storage. When invoked under the name of one of Kafka's CLI
+//! tools, it acts as that tool.
 #![expect(clippy::disallowed_methods, reason = "the binary is the I/O layer")]
 
 use std::io::IsTerminal as _;
@@ -28,25 +28,26 @@ use tracing_subscriber::{Layer as _, fmt, reload};
 /// The limit of the blocking pool. Each kind of work has a lower limit of its own, so the threads that wait
 /// for a stalled disk do not fill the pool. Threads start on demand and end when idle.
 const BLOCKING_THREADS: usize = 2048;
-/// Stack of a thread, in bytes. Handlers need little of it.
+/// Handlers need little stack space.
 const STACK: usize = 512 * 1024;
-/// Pause between two attempts to start on a full disk.
+/// The delay between attempts to start on a full disk.
 const WITHOUT_SPACE: Duration = Duration::from_secs(2);
-/// How long a start waits for log directories that another process has locked. A process that is being killed
-/// needs some seconds to end.
+/// How long startup waits for log directories that another process has locked. A process that is being killed
+/// can take several seconds to exit.
 const LOCKED: Duration = Duration::from_secs(15);
-/// Pause between two attempts to lock them.
 const LOCKED_STILL: Duration = Duration::from_millis(200);
 
 fn main() -> ExitCode {
     if let Some(ended) = ottla_tools::run_as_called() {
         return ended;
     }
+
     let result = match Cli::parse().action(cli::environment(), cli::host_name()) {
         Action::Serve(sources) => serve(&sources),
         Action::Format(args, sources) => format(&args, &sources),
         Action::RandomUuid => random_uuid().context("random-uuid").map(|id| println!("{id}")),
     };
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -56,7 +57,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// The error with its causes, but without those that it names itself.
+/// Formats the error with its causes, skipping those that the message already contains.
 fn once(error: &anyhow::Error) -> String {
     let causes = error.chain().skip(1).map(ToString::to_string);
     causes.fold(
@@ -70,6 +71,7 @@ fn format(args: &FormatArgs, sources: &Sources) -> anyhow::Result<()> {
     for warning in &loaded.warnings {
         eprintln!("ottla-broker: {warning}");
     }
+
     for line in storage::format::command(args, &loaded.config, &StdDisk, clock::now())? {
         println!("{line}");
     }
@@ -82,6 +84,7 @@ fn serve(sources: &Sources) -> anyhow::Result<()> {
     for warning in &loaded.warnings {
         warn!("{warning}");
     }
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .worker_threads(workers())
@@ -90,6 +93,7 @@ fn serve(sources: &Sources) -> anyhow::Result<()> {
         .max_blocking_threads(BLOCKING_THREADS)
         .build()
         .context("threads")?;
+
     let result = run(&runtime, loaded.config, loggers);
     runtime.shutdown_background();
     result
@@ -111,11 +115,13 @@ fn run(runtime: &Runtime, config: Config, loggers: Arc<Loggers>) -> anyhow::Resu
             node = start(config, loggers) => node?,
             () = signals.received() => return Ok(()),
         };
+
         let failed = tokio::select! {
             () = signals.received() => false,
             () = node.failed() => true,
         };
         node.stop().await;
+
         if failed {
             error!("stopped after a failure; see the preceding errors for the cause");
             anyhow::bail!("the node stopped after a fatal error; see the log for the cause");
@@ -125,7 +131,7 @@ fn run(runtime: &Runtime, config: Config, loggers: Arc<Loggers>) -> anyhow::Resu
     })
 }
 
-/// A running node: with a broker, or a controller alone.
+/// A running node: a broker, possibly combined with a controller, or a dedicated controller.
 enum Node {
     Broker(node::Node),
     Controller(node::ControllerNode),
@@ -148,7 +154,8 @@ impl Node {
 }
 
 /// Starts a node. On a full disk it waits for space, because a restart would not help. It waits up to
-/// [`LOCKED`] for log directories that another process has locked, because that process may be about to end.
+/// [`LOCK_TIMEOUT`] for log directories that another process has locked, because that process may be about to
+/// exit.
 async fn start(config: Config, loggers: Arc<Loggers>) -> anyhow::Result<Node> {
     let mut locked_since = None;
     loop {
@@ -160,6 +167,7 @@ async fn start(config: Config, loggers: Arc<Loggers>) -> anyhow::Result<Node> {
             true => node::start_with(config, loggers).await.map(Node::Broker),
             false => node::start_controller(config, loggers).await.map(Node::Controller),
         };
+
         match started {
             Err(error) if error.is_no_space() => {
                 error!(%error, "not enough disk space to start; retrying. Free space or expand the disk");
@@ -180,24 +188,27 @@ async fn start(config: Config, loggers: Arc<Loggers>) -> anyhow::Result<Node> {
     }
 }
 
-/// Logs lines to standard output, as JSON with `OTTLA_LOG_FORMAT=json`. `OTTLA_LOG` sets the first levels in
-/// the syntax of `RUST_LOG`: a level, or `target=level`, separated by commas.
+/// Logs to standard output, as JSON with `OTTLA_LOG_FORMAT=json`. `OTTLA_LOG` sets the initial levels in the
+/// syntax of `RUST_LOG`: a level, or `target=level`, separated by commas.
 fn start_logging() -> Arc<Loggers> {
     let directives = std::env::var("OTTLA_LOG").unwrap_or_default();
     let (configured, ignored) = initial_levels::parse(&directives);
     let initial = Loggers::new(&configured, Box::new(|_| ())).targets();
     let (filter, handle) = reload::Layer::new(initial);
+
     let json = std::env::var("OTTLA_LOG_FORMAT").is_ok_and(|format| format == "json");
     let plain = fmt::layer().with_ansi(std::io::stdout().is_terminal());
     let lines = if json { fmt::layer().json().boxed() } else { plain.boxed() };
     tracing_subscriber::registry().with(filter).with(lines).init();
+
     for entry in ignored {
-        // Not a log line, which the remaining entries could suppress.
+        // Printed directly, because the valid entries could filter out a log event.
         eprintln!(
             "ottla-broker: ignoring {entry:?} in OTTLA_LOG: expected LEVEL or LOGGER=LEVEL, where LEVEL is \
              trace, debug, info, warn, error or off"
         );
     }
+
     let apply = move |targets| {
         if let Err(error) = handle.reload(targets) {
             warn!(%error, "failed to change log levels; the previous levels stay in effect");

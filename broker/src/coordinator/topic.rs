@@ -1,4 +1,4 @@
-//! Creates a coordinator's topic when the first client asks for its coordinator.
+//! Creates a coordinator's internal topic when a client first looks up that coordinator.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -13,15 +13,15 @@ use ottla_wire::messages::create_topics_request::{
 
 use crate::config::Config;
 
-/// How long the controller may take, in milliseconds.
+/// The timeout of the CreateTopics request.
 const TIMEOUT_MS: i32 = 30_000;
-/// Pause between two warnings that the topic cannot be created, in milliseconds.
+/// The minimum time between warnings that the topic cannot be created.
 const TELL_EVERY_MS: i64 = 30_000;
 
-/// Creates the topic as this node is configured. Succeeds, too, if the topic exists already.
+/// Creates the topic from this node's configuration. Also succeeds if the topic already exists.
 ///
 /// # Errors
-/// The controller refuses, for example because there are fewer brokers than replicas.
+/// The controller rejects the request, for example because there are fewer brokers than replicas.
 pub async fn create_internal_topic(
     name: &str,
     config: &Config,
@@ -39,6 +39,7 @@ pub async fn create_internal_topic(
         );
         ErrorCode::NotController
     })?;
+
     let Some(result) = response.topics.first() else {
         return Err(ErrorCode::UnknownServerError);
     };
@@ -58,7 +59,7 @@ pub async fn create_internal_topic(
     }
 }
 
-/// Whether the failure is logged now. Clients ask again several times a second.
+/// Rate-limits the warning, because clients retry several times a second.
 fn is_to_be_told() -> bool {
     static LAST: AtomicI64 = AtomicI64::new(i64::MIN);
     let now = clock::monotonic_ms();
@@ -66,9 +67,9 @@ fn is_to_be_told() -> bool {
     LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_ok()
 }
 
-/// A coordinator's topic as this node is configured; `None` for other names. Its replication factor stays as
-/// it is created. So, as in Kafka, creation fails until there are enough brokers. Only a node that is the
-/// whole cluster uses one replica, if no replication factor is configured.
+/// The definition of a coordinator's topic, or `None` for other names. The replication factor is not raised
+/// later, so, as in Kafka, creation fails until there are enough brokers. The exception is a single-node
+/// cluster, which uses one replica unless a replication factor is configured.
 pub fn internal_topic(name: &str, config: &Config, cluster: &ClusterImage) -> Option<CreatableTopic> {
     let replicas = |key: &str, configured: i16| {
         if !config.settings.is_set(key) && is_whole_cluster(config, cluster) { 1 } else { configured }
@@ -77,6 +78,7 @@ pub fn internal_topic(name: &str, config: &Config, cluster: &ClusterImage) -> Op
     let transactions = &config.transaction_coordinator;
     let state_replicas =
         replicas("transaction.state.log.replication.factor", transactions.replication_factor);
+
     let mut settings = vec![("cleanup.policy", "compact".to_owned())];
     let (num_partitions, replication_factor, segment_bytes) = match name {
         OFFSETS_TOPIC => {
@@ -90,7 +92,8 @@ pub fn internal_topic(name: &str, config: &Config, cluster: &ClusterImage) -> Op
             settings.push(("unclean.leader.election.enable", "false".to_owned()));
             (transactions.num_partitions, state_replicas, transactions.segment_bytes)
         }
-        // Who has sized the state of transactions for a small cluster means this one, too.
+        // Defaults to the transaction log's replication settings: if those were lowered for a small cluster,
+        // this topic needs the same.
         SHARE_STATE_TOPIC => {
             let share = &config.group.share.coordinator;
             let min_isr = share.min_isr.unwrap_or(transactions.min_isr);
@@ -101,6 +104,7 @@ pub fn internal_topic(name: &str, config: &Config, cluster: &ClusterImage) -> Op
         }
         _ => return None,
     };
+
     settings.push(("segment.bytes", segment_bytes.to_string()));
     let setting = |(name, value): (&str, String)| CreatableTopicConfig {
         name: name.into(),
@@ -117,8 +121,7 @@ pub fn internal_topic(name: &str, config: &Config, cluster: &ClusterImage) -> Op
     })
 }
 
-/// Whether this node is broker and controller of a cluster without other nodes, and its configuration names
-/// no others.
+/// Whether this node is both broker and controller, and no other node is registered or configured.
 fn is_whole_cluster(config: &Config, cluster: &ClusterImage) -> bool {
     let quorum = &config.quorum;
     let id = config.node_id;
@@ -151,7 +154,9 @@ mod tests {
             let segment = value("segment.bytes").unwrap();
             format!("{} {} {min_isr} {segment}", topic.num_partitions, topic.replication_factor)
         };
+
         assert_eq!([shape(&[], 1), shape(&[], 2)], ["50 1 2 104857600", "50 3 2 104857600"]);
+
         let changed = [
             ("transaction.state.log.num.partitions", "7"),
             ("transaction.state.log.replication.factor", "4"),
@@ -177,11 +182,13 @@ mod tests {
         assert_eq!((changed.num_partitions, changed.replication_factor), (7, 1));
         let segment = changed.configs.iter().find(|config| &*config.name == "segment.bytes");
         assert_eq!(segment.and_then(|config| config.value.as_deref()), Some("2000000"));
+
         let asked = of(&[(REPLICATION_FACTOR, "3")], 1);
         assert_eq!(asked.replication_factor, 3, "what was asked for is not lowered");
     }
 
-    /// The replicas stay as they are created, while it is chance which brokers run when the first group asks.
+    /// The replication factor is permanent, so it must not depend on which brokers happen to be up when the
+    /// first group connects.
     #[test]
     fn only_a_node_that_is_the_whole_cluster_asks_for_fewer_replicas_than_the_default() {
         let replicas = |overrides: &[(&str, &str)], brokers| {
@@ -194,14 +201,17 @@ mod tests {
             ];
             of(&[&node, overrides].concat(), brokers).replication_factor
         };
+
         assert_eq!(replicas(&[], 1), 1);
         for brokers in 2..5 {
             assert_eq!(replicas(&[], brokers), 3, "{brokers} brokers");
         }
+
         let three = "localhost:9093,localhost:9094,localhost:9095";
         assert_eq!(replicas(&[("controller.quorum.bootstrap.servers", three)], 1), 3, "the first of three");
         let voters = "1@localhost:9093,2@localhost:9094,3@localhost:9095";
         assert_eq!(replicas(&[("controller.quorum.voters", voters)], 1), 3, "the first of three");
+
         let broker = [("process.roles", "broker"), ("listeners", "PLAINTEXT://:9092")];
         assert_eq!(replicas(&broker, 1), 3, "controllers are elsewhere, and brokers may be");
         assert_eq!(replicas(&[(REPLICATION_FACTOR, "1")], 4), 1);
@@ -221,9 +231,11 @@ mod tests {
                 config("segment.bytes"),
             )
         };
+
         let transactions =
             [("transaction.state.log.replication.factor", "2"), ("transaction.state.log.min.isr", "1")];
         assert_eq!(made(&transactions), (50, 2, "1".into(), "104857600".into()));
+
         let own = [
             ("share.coordinator.state.topic.num.partitions", "7"),
             ("share.coordinator.state.topic.replication.factor", "4"),

@@ -1,8 +1,8 @@
-//! The fetch sessions of a broker. Every request raises its session's epoch by one, and IDs come from a seed.
+//! A broker's fetch session cache. Every request increments its session's epoch. IDs are derived from a seed.
 //!
-//! The cache holds at most `slots` sessions. When it is full, a new session takes the slot of one that was
-//! silent for two minutes, or of a smaller one that is older than that. A follower's session takes a
-//! consumer's slot at once.
+//! The cache holds at most `slots` sessions. When it is full, a new session evicts one that has been unused
+//! for two minutes, or a smaller one that is older than that. A follower's session can evict a consumer's at
+//! any age.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,14 +15,15 @@ use parking_lot::{Mutex, MutexGuard};
 use super::partitions::{FetchTarget, PartitionKey, SessionPartitions, SessionReader, Wanted};
 use crate::partition::{BrokerContext, ChangeFeed, Isolation, LastFetchTime, Partition, WakeupCount};
 
-/// A session may lose its slot when it was silent for so long, or is so old and smaller than a new one.
+/// A session can be evicted once it has been unused for this long, or is this old and smaller than the new
+/// one.
 pub(super) const EVICTION: Duration = Duration::from_secs(120);
-/// After a search for a session to evict has failed, it is not repeated for so long. Clients without a slot
-/// ask for one in every fetch.
+/// The backoff after a failed search for a session to evict. Clients without a session request one in every
+/// fetch.
 const SEARCH_BACKOFF: Duration = Duration::from_secs(1);
 /// The epoch of a request that opens a session.
 const INITIAL: i32 = 0;
-/// The epoch of a request without a session, which closes the one that it names.
+/// The epoch of a sessionless request. It closes the session whose ID it carries.
 const FINAL: i32 = -1;
 
 /// One client's session.
@@ -63,8 +64,8 @@ impl IncrementalFetch {
         }
     }
 
-    /// The partitions that may have news, in the order of reading, and the count for [`ChangeFeed::watch`].
-    /// `None` if the client has sent a later request.
+    /// The partitions that may have changed, in read order, and the count for [`ChangeFeed::watch`]. `None`
+    /// if the client has sent a later request.
     pub fn targets(
         &self,
         isolation: Isolation,
@@ -95,7 +96,7 @@ impl IncrementalFetch {
     }
 }
 
-/// How a fetch belongs to a session.
+/// The relation of a fetch request to a session.
 #[derive(Debug)]
 pub enum Context {
     /// Without a session.
@@ -118,7 +119,7 @@ impl Context {
         }
     }
 
-    /// The same context for a request that a follower sent.
+    /// Marks the request as coming from a follower.
     pub(crate) fn of_replica(self) -> Self {
         if matches!(self, Self::Full { .. }) { Self::Full { of_replica: true } } else { self }
     }
@@ -154,16 +155,16 @@ impl Sessions {
         self.cache.lock().sessions.len()
     }
 
-    /// Whether there is none.
+    /// Whether no session is open.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Begins a fetch: returns how it belongs to a session, and the partitions of a full request. Those of an
-    /// incremental request come from [`IncrementalFetch::targets`].
+    /// Begins a fetch. Returns its session context, and the partitions of a full request. The partitions of
+    /// an incremental request come from [`IncrementalFetch::targets`].
     ///
     /// # Errors
-    /// The session is unknown, is at another epoch, or names topics the other way (by id or by name).
+    /// The session is unknown, has another epoch, or differs from the request in its use of topic IDs.
     pub fn begin(
         &self,
         (id, epoch): (i32, i32),
@@ -180,6 +181,7 @@ impl Sessions {
                 if epoch == FINAL { Context::Sessionless } else { Context::Full { of_replica: false } };
             return Ok((context, wanted));
         }
+
         let slot = self.cache.lock().sessions.get(&id).cloned().ok_or(ErrorCode::FetchSessionIdNotFound)?;
         let mut session = slot.0.lock();
         if session.epoch != epoch {
@@ -188,11 +190,13 @@ impl Sessions {
         if session.by_id != by_id {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
+
         session.partitions.update(wanted, forgotten);
         if session.partitions.len() == 0 {
             self.cache.lock().sessions.remove(&id);
             return Ok((Context::Sessionless, Vec::new()));
         }
+
         session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         session.used = now;
         let epoch = session.epoch;
@@ -201,7 +205,7 @@ impl Sessions {
         Ok((Context::Incremental(IncrementalFetch { id, epoch, slot, feed }), Vec::new()))
     }
 
-    /// Ends a fetch: returns the session id for the response, and those `answers` that the response needs.
+    /// Ends a fetch. Returns the session ID and the `results` that the response must include.
     pub fn finish(
         &self,
         context: Context,
@@ -216,11 +220,13 @@ impl Sessions {
                 if !self.cache.lock().make_room(self.slots, (of_replica, wanted.len()), now) {
                     return (0, answers);
                 }
+
                 let mut partitions = SessionPartitions::default();
                 partitions.update(wanted, &[]);
                 for (key, data) in &answers {
                     partitions.note(key, data);
                 }
+
                 let session = Session { by_id, of_replica, epoch: 1, partitions, created: now, used: now };
                 (self.open(session, now), answers)
             }
@@ -233,13 +239,14 @@ impl Sessions {
         }
     }
 
-    /// Gives the session a slot and an id. Returns 0 if no slot is free for it.
+    /// Inserts the session and returns its ID, or 0 if no slot is available.
     fn open(&self, session: Session, now: Instant) -> i32 {
         let mut cache = self.cache.lock();
         let rank = (session.of_replica, session.partitions.len());
         if !cache.make_room(self.slots, rank, now) {
             return 0;
         }
+
         let id = cache.fresh_id();
         cache.sessions.insert(id, Arc::new(Slot(Mutex::new(session))));
         id
@@ -255,20 +262,22 @@ impl Cache {
         if self.backoff.is_some_and(|(until, failed)| now < until && rank <= failed) {
             return false;
         }
+
         self.backoff = (!self.evict(rank, now)).then(|| (now + SEARCH_BACKOFF, rank));
         self.backoff.is_none()
     }
 
-    /// Frees a slot for a new session, if an old one may lose it.
+    /// Evicts a session to make room for one of `rank`. Returns false if none is evictable.
     fn evict(&mut self, rank: Rank, now: Instant) -> bool {
         let age = |since: Instant| now.saturating_duration_since(since) > EVICTION;
         let rows = self.sessions.iter().filter_map(|(id, slot)| {
-            // A locked session is in use, so it is not silent.
+            // A locked session is in use, so it is not stale.
             let session = slot.0.try_lock()?;
             let displaceable = age(session.created) || (rank.0 && !session.of_replica);
             Some((*id, session.used, displaceable, (session.of_replica, session.partitions.len())))
         });
         let rows: Vec<_> = rows.collect();
+
         let silent = rows.iter().filter(|row| age(row.1)).min_by_key(|row| row.1);
         let smaller = rows.iter().filter(|row| row.2 && row.3 < rank).min_by_key(|row| row.3);
         let Some((id, ..)) = silent.or(smaller) else { return false };
@@ -276,7 +285,7 @@ impl Cache {
         true
     }
 
-    /// A positive id that is not in use. SplitMix64: ids need not be secret, only different.
+    /// A positive ID that is not in use. SplitMix64 suffices, because IDs must be unique but not secret.
     fn fresh_id(&mut self) -> i32 {
         loop {
             self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -1,7 +1,7 @@
 //! The partitions of one fetch session. A fetch reads only the *active* ones (decision 32).
 //!
-//! A partition becomes idle once its client has everything. It becomes active again when a request names it
-//! or its subscription reports a change. It is subscribed before the read that lets it idle, so no change is
+//! A partition becomes idle once its client has caught up. It becomes active again when a request lists it or
+//! its subscription reports a change. It is subscribed before the read that makes it idle, so no change is
 //! missed.
 
 use std::collections::{BTreeMap, HashMap};
@@ -13,17 +13,17 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 
 use crate::partition::{ChangeFeed, Isolation, LastFetchTime, Partition, Subscription, WakeupCount};
 
-/// How many partitions a session reads in each interval without a reported change.
+/// The number of partitions that a session rereads per interval even though they reported no change.
 pub(super) const RECHECKED: usize = 128;
 
-/// A partition as requests name it: by topic name up to version 12, by topic id from 13 on.
+/// Identifies a partition in a fetch request: by topic name up to version 12, by topic ID from version 13.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PartitionKey {
-    /// Name; empty in requests by id.
+    /// The topic name, or empty if the request uses IDs.
     pub topic: Str,
-    /// Id; zero in requests by name.
+    /// The topic ID, or zero if the request uses names.
     pub topic_id: Uuid,
-    /// Index.
+    /// The partition index.
     pub partition: i32,
 }
 
@@ -34,27 +34,27 @@ impl PartitionKey {
     }
 }
 
-/// What a client wants of one partition.
+/// The fetch parameters of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
-    /// Which one.
+    /// The partition.
     pub key: PartitionKey,
     /// The leader epoch that the client knows, -1 for none.
     pub leader_epoch: i32,
-    /// From this offset on.
+    /// The fetch offset.
     pub offset: i64,
-    /// The epoch of the last record that the client has, -1 if it does not say.
+    /// The leader epoch of the client's last record, or -1 if not provided.
     pub last_fetched_epoch: i32,
-    /// Where the follower's log starts; -1 from consumers.
+    /// The follower's log start offset, or -1 for consumers.
     pub log_start: i64,
-    /// The most bytes that the client takes.
+    /// The response size limit for this partition.
     pub max_bytes: i32,
 }
 
 /// A partition to read, after its lookup and authorization.
 #[derive(Debug, Clone)]
 pub struct FetchTarget {
-    /// What the client wants of it.
+    /// The client's fetch parameters.
     pub wanted: Wanted,
     /// The replica on this broker.
     pub partition: Result<Arc<Partition>, ErrorCode>,
@@ -63,7 +63,7 @@ pub struct FetchTarget {
 /// The parts of a request that affect the result for every partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionReader {
-    /// Up to where it reads.
+    /// Determines the offset up to which the client may read.
     pub isolation: Isolation,
     /// The node ID and broker epoch of a follower.
     pub follower: Option<(i32, i64)>,
@@ -73,11 +73,11 @@ pub struct SessionReader {
     pub acl_version: usize,
 }
 
-/// A partition of a session, and what its client was last told.
+/// A partition of a session, with the offsets last sent to the client.
 #[derive(Debug)]
 struct CachedPartition {
     wanted: Wanted,
-    /// Its position in the order of reading.
+    /// The position in the read order.
     place: u64,
     high_watermark: i64,
     log_start_offset: i64,
@@ -93,29 +93,31 @@ impl CachedPartition {
         self.subscription.as_ref().is_some_and(|(known, _)| known.as_ptr() == Arc::as_ptr(partition))
     }
 
-    /// Whether `data` is news to the client. Remembers what `data` says.
+    /// Caches the offsets in `data`, and returns whether an incremental response must include it.
     fn is_news(&mut self, data: &PartitionData) -> bool {
         let moved =
             self.high_watermark != data.high_watermark || self.log_start_offset != data.log_start_offset;
         let failed = data.error_code != 0;
         let diverges = data.diverging_epoch.end_offset >= 0;
-        // A client that gets an error or has to truncate ignores the high watermark: it is told again next
+
+        // A client that gets an error or has to truncate ignores the high watermark, so it is resent next
         // time.
         self.high_watermark = if failed || diverges { -1 } else { data.high_watermark };
         self.log_start_offset = data.log_start_offset;
+
         let elsewhere = data.preferred_read_replica >= 0;
         has_records(data) || moved || failed || elsewhere || diverges
     }
 }
 
-/// Partitions are read in the order of their places. One that had records moves to the end, so that the
-/// others get their turn.
+/// Partitions are read in order of their position. One that returned records moves to the end, so that the
+/// others are not starved.
 #[derive(Debug, Default)]
 pub(super) struct SessionPartitions {
-    /// A partition's ID is its first place.
+    /// A partition's ID is its initial position.
     ids: HashMap<PartitionKey, u64>,
     by_id: BTreeMap<u64, CachedPartition>,
-    /// The IDs of the active partitions, by place.
+    /// The IDs of the active partitions, by position.
     active: BTreeMap<u64, u64>,
     next_place: u64,
     pub(super) feed: Arc<ChangeFeed>,
@@ -147,6 +149,7 @@ impl SessionPartitions {
                 self.next_place += 1;
             }
         }
+
         for key in forgotten {
             if let Some(cached) = self.ids.remove(key).and_then(|id| self.by_id.remove(&id)) {
                 self.active.remove(&cached.place);
@@ -158,13 +161,15 @@ impl SessionPartitions {
     }
 
     /// Begins a request. Activates all partitions if the reader has changed, and otherwise a few every
-    /// `interval_ms`. That applies what no partition reports, such as a better replica to read from.
+    /// `interval_ms`. The recheck picks up changes that no partition reports, such as a new preferred read
+    /// replica.
     pub(super) fn set_reader(&mut self, reader: SessionReader, now: Millis, interval_ms: i64) {
         self.last_fetch.set(now);
         let previous = self.reader.replace(reader);
         if previous == Some(reader) && now < self.next_recheck {
             return;
         }
+
         self.next_recheck = now.plus(interval_ms);
         if previous == Some(reader) {
             let in_turn = self.by_id.range(self.recheck_from..).chain(self.by_id.range(..self.recheck_from));
@@ -174,6 +179,7 @@ impl SessionPartitions {
             }
             return;
         }
+
         if previous.is_some_and(|it| it.isolation != reader.isolation) {
             self.by_id.values_mut().for_each(|cached| cached.subscription = None);
         }
@@ -192,6 +198,7 @@ impl SessionPartitions {
             cached.subscription.take_if(|(_, subscription)| !subscription.rearm());
             self.active.insert(cached.place, id);
         }
+
         let mut targets = Vec::with_capacity(self.active.len());
         for id in self.active.values() {
             let Some(cached) = self.by_id.get_mut(id) else { continue };
@@ -213,11 +220,12 @@ impl SessionPartitions {
         }
     }
 
-    /// Remembers what the client is told now, and returns whether that is news. A partition with records
-    /// moves to the end.
+    /// Records a partition's result, and returns whether an incremental response must include it. A partition
+    /// with records moves to the end of the read order.
     pub(super) fn note(&mut self, key: &PartitionKey, data: &PartitionData) -> bool {
         let end = self.next_place;
         let Some((id, cached)) = self.get(key) else { return true };
+
         let news = cached.is_news(data);
         if has_records(data) {
             let place = std::mem::replace(&mut cached.place, end);

@@ -10,7 +10,7 @@ use super::partitions::{RECHECKED, SessionPartitions};
 use super::*;
 use crate::partition::Isolation;
 
-/// What an incremental request reads.
+/// The partitions that an incremental request reads.
 fn active(context: &Context) -> Vec<Wanted> {
     let Context::Incremental(fetch) = context else { panic!("{context:?}") };
     let (_, targets) = fetch.targets(Isolation::LogEnd, |_| Err(ErrorCode::UnknownTopicId)).unwrap();
@@ -50,7 +50,7 @@ fn partitions(rows: &[(PartitionKey, PartitionData)]) -> Vec<i32> {
     rows.iter().map(|row| row.0.partition).collect()
 }
 
-/// Opens a session over partitions 0 and 1 whose client has been told high watermarks 5 and 5.
+/// Opens a session for partitions 0 and 1, and responds with high watermark 5 for both.
 fn open(sessions: &Sessions, now: Instant) -> i32 {
     let (context, all) = sessions.begin((0, 0), false, vec![wanted(0, 0), wanted(1, 0)], &[], now).unwrap();
     let (id, _) = sessions.finish(context, false, all, answers(&[(0, 5, b""), (1, 5, b"")]), now);
@@ -63,6 +63,7 @@ fn only_news_are_told() {
     let now = Instant::now();
     let id = open(&sessions, now);
     assert!(id > 0);
+
     let (context, all) = sessions.begin((id, 1), false, vec![], &[], now).unwrap();
     assert_eq!(active(&context).len(), 2, "both are remembered");
     let (same, told) = sessions.finish(context, false, all, answers(&[(0, 5, b""), (1, 6, b"")]), now);
@@ -74,6 +75,7 @@ fn an_error_is_told_and_so_is_its_end() {
     let sessions = Sessions::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
+
     for (epoch, error, expected) in [(1, 3, vec![0]), (2, 3, vec![0]), (3, 0, vec![0]), (4, 0, vec![])] {
         let (context, all) = sessions.begin((id, epoch), false, vec![], &[], now).unwrap();
         let mut rows = answers(&[(0, 5, b""), (1, 5, b"")]);
@@ -88,8 +90,10 @@ fn what_had_data_goes_to_the_end() {
     let sessions = Sessions::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
+
     let (context, all) = sessions.begin((id, 1), false, vec![], &[], now).unwrap();
     sessions.finish(context, false, all, answers(&[(0, 6, b"x"), (1, 5, b"")]), now);
+
     let (context, _) = sessions.begin((id, 2), false, vec![], &[], now).unwrap();
     assert_eq!(active(&context).iter().map(|w| w.key.partition).collect::<Vec<_>>(), [1, 0]);
 }
@@ -99,9 +103,11 @@ fn partitions_are_added_changed_and_forgotten() {
     let sessions = Sessions::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
+
     let (context, _) =
         sessions.begin((id, 1), false, vec![wanted(0, 9), wanted(2, 0)], &[key(1)], now).unwrap();
     assert_eq!(active(&context), [wanted(0, 9), wanted(2, 0)]);
+
     let (context, all) = sessions.begin((id, 2), false, vec![], &[key(0), key(2)], now).unwrap();
     assert!(all.is_empty() && matches!(context, Context::Sessionless), "an empty session is closed");
     assert!(sessions.is_empty());
@@ -112,6 +118,7 @@ fn wrong_ids_epochs_and_kinds_are_refused() {
     let sessions = Sessions::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
+
     let error = |id, epoch, by_id| sessions.begin((id, epoch), by_id, vec![], &[], now).unwrap_err();
     assert_eq!(error(id + 1, 1, false), ErrorCode::FetchSessionIdNotFound);
     assert_eq!(error(id, 2, false), ErrorCode::InvalidFetchSessionEpoch);
@@ -123,6 +130,7 @@ fn the_final_epoch_closes() {
     let sessions = Sessions::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
+
     let (context, all) = sessions.begin((id, -1), false, vec![wanted(0, 0)], &[], now).unwrap();
     assert!(matches!(context, Context::Sessionless) && all.len() == 1 && sessions.is_empty());
 }
@@ -133,6 +141,7 @@ fn a_full_cache_gives_slots_of_the_silent_only() {
     let start = Instant::now();
     let first = open(&sessions, start);
     assert_eq!(open(&sessions, start), 0, "no slot, no session");
+
     let later = start + EVICTION + Duration::from_secs(1);
     let second = open(&sessions, later);
     assert!(second > 0 && second != first && sessions.len() == 1);
@@ -148,6 +157,7 @@ fn a_followers_session_takes_a_consumers_slot_and_not_the_other_way_round() {
         let context = if of_replica { context.of_replica() } else { context };
         sessions.finish(context, false, all, answers(&[(0, 5, b"")]), now).0
     };
+
     assert_eq!(full(false), 0, "a consumer waits until one is silent");
     let id = full(true);
     assert!(id > 0);
@@ -161,6 +171,7 @@ fn a_request_that_the_client_has_abandoned_lets_no_partition_idle() {
     let now = Instant::now();
     let id = open(&sessions, now);
     let requests = [1, 2].map(|epoch| sessions.begin((id, epoch), false, vec![], &[], now).unwrap().0);
+
     for (request, left) in requests.iter().zip([2, 1]) {
         let Context::Incremental(fetch) = request else { panic!("{request:?}") };
         let target = FetchTarget { wanted: wanted(0, 0), partition: Err(ErrorCode::UnknownTopicId) };
@@ -181,9 +192,11 @@ fn idle_partitions_are_rechecked_a_few_at_a_time_and_all_in_turn() {
         targets.iter().for_each(|it| session.set_idle(&it.wanted.key));
         Vec::from_iter(targets.iter().map(|it| it.wanted.key.partition))
     };
+
     assert_eq!((read_at(0, 0).len(), read_at(9, 0).len()), (300, 0));
     let rechecks = [10, 20, 30].map(|now| read_at(now, 0));
     assert!(rechecks.iter().all(|it| it.len() == RECHECKED));
     assert!((0..300).all(|index| rechecks.concat().contains(&index)));
+
     assert_eq!(read_at(31, 1).len(), 300, "the ACLs have changed");
 }

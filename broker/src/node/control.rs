@@ -1,11 +1,12 @@
-//! The runtimes for what must not wait behind clients. A worker that blocks in a write also holds up the task
-//! that it woke last and those that it deferred, so these tasks never run on a worker.
+//! Dedicated runtimes for tasks that must not queue behind client requests. A Tokio worker that blocks in a
+//! write also delays the task in its LIFO slot and its deferred tasks, so these tasks never run on the main
+//! runtime.
 
 use std::io;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Dropping this ends both runtimes.
+/// Dropping this shuts down both runtimes.
 #[derive(Debug)]
 pub(super) struct Control {
     quorum: SingleThread,
@@ -37,10 +38,9 @@ struct SingleThread {
 }
 
 impl SingleThread {
-    /// Stack of the thread, in bytes.
     const STACK: usize = 512 * 1024;
-    /// Threads that wait for the name server. There are several, so that a slow lookup does not delay
-    /// heartbeats to other addresses. Idle ones end.
+    /// Blocking threads for DNS lookups. There are several, so that a slow lookup does not delay heartbeats
+    /// to other addresses. Idle threads exit.
     const RESOLVING: usize = 32;
 
     fn new(name: &str) -> io::Result<Self> {
@@ -58,7 +58,7 @@ impl SingleThread {
 
 impl Drop for SingleThread {
     fn drop(&mut self) {
-        // A task may drop this, and a task must not wait.
+        // This may be dropped on an async task, which must not block.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }

@@ -1,4 +1,4 @@
-//! A node that is a controller and no broker (`process.roles=controller`).
+//! A dedicated controller node (`process.roles=controller`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,6 @@ use crate::config::Config;
 use crate::storage::{Directories, FileSystem};
 use crate::telemetry::loggers::Loggers;
 
-/// Pause between two checks of the space on disk.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// A running controller.
@@ -32,7 +31,7 @@ pub struct ControllerNode {
     server: ControllerServer,
     tasks: TaskTracker,
     stopping: CancellationToken,
-    /// Kept until the node is gone. The directories stay locked for as long.
+    /// Keep the runtimes running and the directories locked for the node's lifetime.
     _control: Control,
     _directories: Directories,
 }
@@ -40,7 +39,7 @@ pub struct ControllerNode {
 /// Starts a controller. It is ready when it knows the quorum's leader.
 ///
 /// # Errors
-/// What first prevents the start. Nothing is left running then.
+/// Returns the first startup error. Nothing is left running.
 pub fn start_controller(
     config: Config,
     loggers: Arc<Loggers>,
@@ -54,9 +53,11 @@ async fn begin(config: Config, loggers: Arc<Loggers>) -> Result<ControllerNode, 
         shared.give_up().await;
         return Err(error.into());
     }
+
     let SharedServer { storage, settings, context, control, server, http, admin, .. } = shared;
     let tasks = TaskTracker::new();
     let stopping = CancellationToken::new();
+
     if let Some(http) = http {
         let begun = Arc::default();
         tasks.spawn_on(admin::serve(http, Arc::clone(&begun), stopping.clone()), control.acceptor());
@@ -67,6 +68,7 @@ async fn begin(config: Config, loggers: Arc<Loggers>) -> Result<ControllerNode, 
         tasks.spawn_on(questions.serve(admin, stopping.clone()), &control.handle());
     }
     tasks.spawn(look(storage.file_systems, stopping.clone()));
+
     let controller = context.controller.clone();
     let node_id = context.node_id;
     let channel = ControllerChannel::new(
@@ -77,11 +79,12 @@ async fn begin(config: Config, loggers: Arc<Loggers>) -> Result<ControllerNode, 
     let runtime = control.handle();
     tasks.spawn_on(look_when_active(controller.clone(), node_id, stopping.clone()), &runtime);
     tasks.spawn_on(announce(controller, channel, settings, stopping.clone()), &runtime);
+
     info!(node = node_id, cluster = %context.cluster_id, "controller started");
     Ok(ControllerNode { context, server, tasks, stopping, _control: control, _directories: storage.found })
 }
 
-/// Checks the space on disk, which keeps some of it free for votes.
+/// Periodically checks free disk space, which maintains the reserve for persisting votes.
 async fn look(file_systems: Vec<Arc<FileSystem>>, stopping: CancellationToken) {
     let file_systems = Arc::new(file_systems);
     loop {
@@ -90,6 +93,7 @@ async fn look(file_systems: Vec<Arc<FileSystem>>, stopping: CancellationToken) {
         if tokio::task::spawn_blocking(look).await.is_err() {
             warn!("internal error: the disk space check panicked; it will run again. Please report this bug");
         }
+
         tokio::select! {
             () = stopping.cancelled() => return,
             () = tokio::time::sleep(LOOK) => {}
@@ -107,7 +111,7 @@ impl ControllerNode {
         );
     }
 
-    /// Stops the node. It gives up the quorum's leadership, and answers the requests in hand.
+    /// Stops the node. It resigns quorum leadership and completes in-flight requests.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(self.leave())
     }
@@ -118,6 +122,7 @@ impl ControllerNode {
             warn!(%error, "the controller did not shut down cleanly; shutting down anyway");
         }
         self.server.stop().await;
+
         self.tasks.close();
         if tokio::time::timeout(DRAIN, self.tasks.wait()).await.is_err() {
             warn!("timed out waiting for background tasks during shutdown; shutting down anyway");

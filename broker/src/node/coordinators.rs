@@ -1,4 +1,4 @@
-//! Puts the coordinators on the runtime, each with what carries out its commands.
+//! Creates the coordinators, each with the executor for its commands.
 
 use futures::FutureExt as _;
 use ottla_coordinators::group::consumer::assignor::Assignor;
@@ -15,7 +15,7 @@ use crate::coordinator::Coordinator;
 use crate::coordinator::task::on_tokio;
 use crate::transaction_rpc::Markers;
 
-/// The coordinator of groups.
+/// Creates the group coordinator.
 pub(super) fn groups(config: &Config) -> Coordinator<Shard> {
     let run = |(id, work): (Str, Work)| {
         let report = |outcome: std::io::Result<Outcome>| {
@@ -28,16 +28,18 @@ pub(super) fn groups(config: &Config) -> Coordinator<Shard> {
         };
         blocking::group_work(|| work.run()).map(report).boxed()
     };
+
     for name in config.group.consumer.assignors.iter().filter(|name| Assignor::configured(name).is_none()) {
         tracing::warn!(
             "group.consumer.assignors: ignoring unsupported assignor {name}; use uniform or range"
         );
     }
+
     let shard = ShardConfig::of(config);
     Coordinator::new(config.node_id, shard.clone(), shard.runtime, on_tokio(run))
 }
 
-/// The coordinator of transactions.
+/// Creates the transaction coordinator.
 pub(super) fn transactions(config: &Config, markers: Markers) -> Coordinator<Transactions> {
     let write = move |WriteMarkers { id, marker, partitions }| {
         let markers = markers.clone();
@@ -48,11 +50,12 @@ pub(super) fn transactions(config: &Config, markers: Markers) -> Coordinator<Tra
         };
         written.map(report).boxed()
     };
+
     let own = TransactionsConfig::of(config);
     Coordinator::new(config.node_id, own, own.runtime, on_tokio(write))
 }
 
-/// The coordinator of the states of share partitions.
+/// Creates the share coordinator.
 pub(super) fn share_states(config: &Config) -> Coordinator<ShareState> {
     let own = config.group.share.coordinator;
     Coordinator::new(

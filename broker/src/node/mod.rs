@@ -1,5 +1,5 @@
-//! A whole node: how it starts ([`start`]), what runs beside the requests, how it stops ([`Node::stop`]). No
-//! other module knows all the parts.
+//! Node startup ([`start`]), background tasks and shutdown ([`Node::stop`]). This is the only module that
+//! knows all components.
 
 mod control;
 mod controller_node;

@@ -1,4 +1,4 @@
-//! Tasks that run beside the requests. They follow the metadata and watch for failures.
+//! Background tasks that apply metadata changes and watch for failures.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +11,7 @@ use crate::broker::{Broker, departed};
 use crate::partition::Assigner;
 use crate::timer;
 
-/// Puts each new metadata image into effect. If several arrive at once, it takes only the newest.
+/// Applies each new metadata image. If several arrive at once, only the latest is applied.
 pub(super) async fn follow_metadata(broker: Arc<Broker>) {
     let mut changes = broker.controller.image_changes();
     loop {
@@ -27,6 +27,7 @@ pub(super) async fn follow_metadata(broker: Arc<Broker>) {
             }
             departed::ask(&broker);
         }
+
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             () = broker.partitions.space_returned() => apply_delayed(&broker).await,
@@ -36,12 +37,13 @@ pub(super) async fn follow_metadata(broker: Arc<Broker>) {
     }
 }
 
-/// Tells the controller in which log directory each new partition lies.
+/// Reports the log directory of each new partition to the controller.
 pub(super) async fn follow_placements(broker: Arc<Broker>) {
     let mut applied = broker.in_effect.offsets();
     let mut channel = broker.channel.clone();
     let mut steps = Assigner::default();
     let epoch = broker.lifecycle.epoch();
+
     let follow = async {
         loop {
             applied.mark_unchanged();
@@ -51,6 +53,7 @@ pub(super) async fn follow_placements(broker: Arc<Broker>) {
                 let answer = channel.call(move |_| request).await;
                 steps.answered(answer, clock::monotonic());
             }
+
             if let Some(deadline) = steps.next_deadline() {
                 channel.pause(timer::left_until(deadline)).await;
             } else {
@@ -61,6 +64,7 @@ pub(super) async fn follow_placements(broker: Arc<Broker>) {
             }
         }
     };
+
     tokio::select! {
         () = broker.resources.stopping.cancelled() => {}
         () = follow => {}
@@ -78,8 +82,8 @@ async fn apply_delayed(broker: &Arc<Broker>) {
     }
 }
 
-/// Returns when the node must stop: its controller has failed, or the directory of the metadata log, or every
-/// log directory.
+/// Returns when the node must stop because its controller, the metadata log directory or every log directory
+/// has failed.
 pub(super) async fn watch_health(broker: Arc<Broker>, failures: Arc<Notify>) {
     loop {
         tokio::select! {
@@ -90,6 +94,7 @@ pub(super) async fn watch_health(broker: Arc<Broker>, failures: Arc<Notify>) {
             }
             () = failures.notified() => {}
         }
+
         broker.partitions.directories_failed();
         let directories = broker.partitions.directories();
         let metadata = &broker.config.metadata_log_dir;
@@ -102,6 +107,7 @@ pub(super) async fn watch_health(broker: Arc<Broker>, failures: Arc<Notify>) {
             error!("every log directory has failed; shutting down (see docs/operations/disks.md)");
             return;
         }
+
         let lost = directories.iter().filter(|directory| directory.is_offline());
         broker.lifecycle.lose_directories(lost.map(|directory| directory.id()));
     }

@@ -1,5 +1,5 @@
-//! What a broker and a controller share: the node's directories, its part in the quorum, the controller's
-//! listeners.
+//! The components shared by the broker and controller roles: storage directories, quorum membership and the
+//! controller listeners.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -26,13 +26,13 @@ use crate::quota::Quotas;
 use crate::storage::{self, Directories, FileSystem, StorageError};
 use crate::telemetry::loggers::Loggers;
 
-/// Pause between two readings of keys, certificates and the security file.
+/// How often keys, certificates and the security file are reloaded.
 const RELOAD: Duration = Duration::from_secs(2);
 
-/// Why a node does not start.
+/// An error that prevents a node from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// `meta.properties` do not fit this node, or cannot be written.
+    /// `meta.properties` does not match this node, or cannot be written.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// The files of a log directory cannot be used.
@@ -41,7 +41,7 @@ pub enum StartError {
     /// The metadata log cannot be used.
     #[error(transparent)]
     Quorum(#[from] QuorumError),
-    /// The active controller refuses this broker for good.
+    /// The active controller permanently rejected this broker's registration.
     #[error(
         "the controller rejected this broker's registration: {0}. Check the cluster ID, the controllers' \
          addresses and this broker's release"
@@ -65,7 +65,7 @@ pub enum StartError {
     /// Keys, certificates or the security file cannot be used.
     #[error(transparent)]
     Access(#[from] AccessError),
-    /// A host in the connection limits has no address.
+    /// A host in the connection limits cannot be resolved.
     #[error(transparent)]
     UnknownHost(#[from] UnknownHost),
     /// The HTTP address cannot be bound.
@@ -74,18 +74,18 @@ pub enum StartError {
     /// The address of the admin port cannot be bound.
     #[error("ottla.admin.listener: {0}")]
     Admin(std::io::Error),
-    /// The system gives no random numbers, or a thread of the start has failed.
+    /// The OS random number generator or a startup thread failed.
     #[error("{0}")]
     System(#[from] std::io::Error),
 }
 
 impl StartError {
-    /// Whether another process has locked a log directory. That process may be about to end.
+    /// Whether another process, which may be about to exit, has locked a log directory.
     pub fn is_locked(&self) -> bool {
         matches!(self, Self::Storage(StorageError::Locked(_)))
     }
 
-    /// Whether a disk is full. The same start works once there is space.
+    /// Whether a disk is full, so that startup can be retried once there is space.
     pub fn is_no_space(&self) -> bool {
         match self {
             Self::Storage(error) => error.is_no_space(),
@@ -96,8 +96,8 @@ impl StartError {
     }
 }
 
-/// What a node needs before it can be a broker. Kafka has a class of this name for the same purpose. The
-/// controller's listeners are served from here on, because no broker starts without the quorum.
+/// The components that start before the broker, like Kafka's class of the same name. The controller listeners
+/// already serve at this stage, because no broker can start without the quorum.
 pub(super) struct SharedServer {
     pub(super) storage: NodeStorage,
     pub(super) settings: ControllerSettings,
@@ -113,7 +113,7 @@ impl SharedServer {
     /// Locks the directories, reads the node's identity, binds sockets, and opens the quorum.
     ///
     /// # Errors
-    /// What first prevents the start. Nothing is left running then.
+    /// Returns the first startup error. Nothing is left running.
     pub(super) async fn new(
         config: Config,
         disk: Arc<dyn Disk>,
@@ -123,6 +123,7 @@ impl SharedServer {
         check_hosts(&config).await?;
         let access = Access::load(&config)?;
         let storage = prepare(&config, &disk)?;
+
         let control = Control::new()?;
         let http = bind_http(&config, &control).await.map_err(StartError::Http)?;
         let (config, listeners) = bind_controller(config, &control).await?;
@@ -131,6 +132,7 @@ impl SharedServer {
         let settings =
             ControllerSettings { config: Arc::clone(&config), identity, links: access.links.clone() };
         let admin = bind_admin(&config, &control).await.map_err(StartError::Admin)?;
+
         let controller = ControllerHandle::start(
             settings.clone(),
             Arc::clone(&disk),
@@ -147,19 +149,20 @@ impl SharedServer {
             access,
             config,
         });
+
         control.handle().spawn(follow_files(Arc::downgrade(&context)));
         let server = controllers::start(Arc::clone(&context), listeners, &control.handle());
         Ok(Self { storage, settings, disk, context, control, server, http, admin })
     }
 
-    /// Closes the quorum. Its log is free when this returns.
+    /// Closes the quorum after a failed startup. The metadata log is released when this returns.
     pub(super) async fn give_up(self) {
-        // The error for which the start is given up says more than one from here.
+        // The caller's startup error is more useful than an error from stopping.
         drop(self.context.controller.stop().await);
     }
 }
 
-/// Keeps the node's security up to date with its files. Ends with the runtime, or with the node.
+/// Periodically reloads the node's security files, until the runtime or the node is dropped.
 async fn follow_files(node: Weak<NodeContext>) {
     loop {
         tokio::time::sleep(RELOAD).await;
@@ -173,7 +176,7 @@ async fn follow_files(node: Weak<NodeContext>) {
     }
 }
 
-/// The node's directories, and who it is.
+/// The node's directories and identity.
 pub(super) struct NodeStorage {
     pub(super) found: Directories,
     pub(super) identity: ControllerIdentity,
@@ -185,15 +188,16 @@ pub(super) struct NodeStorage {
 }
 
 impl NodeStorage {
-    /// Space that is kept free on that file system. A vote may use it when the disk is full.
+    /// The space reserved on the metadata log's file system, so that a vote can be persisted when the disk is
+    /// full.
     fn disk_reserve(&self) -> DiskReserve {
         let file_system = Arc::clone(&self.metadata);
         DiskReserve::new(move || file_system.look())
     }
 }
 
-/// Binds the address for health and metrics. Two nodes on one machine have the same default port; the second
-/// one then goes without.
+/// Binds the health and metrics listener. Two nodes on one host have the same default port, so the second
+/// runs without the listener.
 async fn bind_http(config: &Config, control: &Control) -> std::io::Result<Option<tokio::net::TcpListener>> {
     let address = config.http.clone();
     let bound = control.acceptor().spawn(async move { admin::bind(address.as_ref()).await });
@@ -207,7 +211,7 @@ async fn bind_http(config: &Config, control: &Control) -> std::io::Result<Option
     }
 }
 
-/// Binds the controller's listeners. Returns the configuration with the ports that they have.
+/// Binds the controller listeners. Returns the configuration, which changes if the default port was in use.
 async fn bind_controller(
     mut config: Config,
     control: &Control,
@@ -224,7 +228,7 @@ async fn bind_controller(
     Ok((config, listeners))
 }
 
-/// Binds the admin port on the runtime of the quorum, so that no load of clients delays its answers.
+/// Binds the admin port on the quorum's runtime, so that client load cannot delay its responses.
 async fn bind_admin(
     config: &Arc<Config>,
     control: &Control,
@@ -234,7 +238,7 @@ async fn bind_admin(
     bound.await.map_err(std::io::Error::other)?
 }
 
-/// Every host in the connection limits must have an address, as in Kafka.
+/// Every host in the connection limits must resolve, as in Kafka.
 async fn check_hosts(config: &Config) -> Result<(), StartError> {
     let network = config.network.clone();
     let resolve = move || ConnectionLimits::resolve(&network).1;
@@ -249,6 +253,7 @@ fn prepare(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartEr
     let paths: Vec<_> = found.all.iter().map(|entry| entry.path.clone()).collect();
     let file_systems = FileSystem::below(disk, &paths, config.log.disk_reserve_bytes);
     file_systems.iter().for_each(|file_system| file_system.look_at_start());
+
     let readable = found.all.iter().zip(&file_systems);
     let for_data = readable.filter(|(entry, _)| config.log_dirs.contains(&entry.path));
     let mut directories: Vec<_> = for_data
@@ -258,6 +263,7 @@ fn prepare(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartEr
             LogDirectory::new(entry.path.clone(), entry.id, disk, file_system, Arc::clone(&failures))
         })
         .collect();
+
     for (path, reason) in &found.failed {
         error!(directory = %path.display(), %reason, "log directory is unusable; continuing with the \
             remaining directories (see docs/operations/disks.md#recover-from-a-failed-disk)");
@@ -269,20 +275,24 @@ fn prepare(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartEr
             Arc::clone(&failures),
         ));
     }
+
     let identity = ControllerIdentity {
         cluster_id: found.cluster_id.clone(),
         directory_id: found.metadata_id,
         incarnation_id: random_uuid()?,
     };
+
     let metadata_index = found.all.iter().position(|entry| entry.id == found.metadata_id);
     let metadata = metadata_index.and_then(|at| file_systems.get(at)).cloned();
     let metadata =
         metadata.unwrap_or_else(|| FileSystem::new(Arc::clone(disk), &config.metadata_log_dir, None));
+
     let mut distinct: Vec<Arc<FileSystem>> = Vec::new();
     for file_system in file_systems {
         if !distinct.iter().any(|known| Arc::ptr_eq(known, &file_system)) {
             distinct.push(file_system);
         }
     }
+
     Ok(NodeStorage { found, identity, directories, file_systems: distinct, failures, metadata })
 }

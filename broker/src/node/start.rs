@@ -1,4 +1,4 @@
-//! Starts a node with a broker: from its configuration until it serves.
+//! The startup sequence of a node with the broker role.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,9 +52,9 @@ use crate::telemetry::loggers::Loggers;
 use crate::tiering::TieringRuntime;
 use crate::transaction_rpc::{LeadershipCheck, Markers, Verifier};
 
-/// How long a broker waits for an answer from the active controller.
+/// The timeout of the broker's own requests to the active controller.
 pub(super) const CONTROLLER_DEADLINE: Duration = Duration::from_secs(10);
-/// How long it waits for the answer to a client's request, as Kafka's `controller.socket.timeout.ms`.
+/// The timeout of forwarded client requests, like Kafka's `controller.socket.timeout.ms`.
 const FORWARDING_DEADLINE: Duration = Duration::from_secs(30);
 
 /// A running node.
@@ -74,29 +74,29 @@ pub struct Node {
     admin: Option<std::net::SocketAddr>,
 }
 
-/// Starts a node, in this order: locks, identity, sockets, quorum, registration, logs, metadata in effect,
-/// clients.
+/// Starts a node. In order, it locks the directories, reads its identity, binds sockets, joins the quorum,
+/// registers, opens the logs, applies the metadata and accepts clients.
 ///
-/// The start waits for these writes to disk, one after the other:
-/// - `quorum-state` (file and name), so that no epoch has two leaders;
-/// - the metadata log, which must commit the new epoch, then the registration, whose offset is the broker's
-///   epoch, and then the unfencing, after which clients learn of this leader;
-/// - beside the registration, the removal of the mark of a clean shutdown, which must be gone before any log
-///   is written to.
+/// Startup waits for these disk writes in sequence:
+/// - `quorum-state` (the file and its directory entry), so that no epoch has two leaders;
+/// - the metadata log, which must commit the new epoch, then the registration, whose offset is the broker
+///   epoch, and then the unfencing, after which clients discover this leader;
+/// - concurrently with the registration, the removal of the clean shutdown marker, which must be gone before
+///   any log is written to.
 ///
-/// Logs that were closed cleanly wait for no write.
+/// Opening a cleanly closed log needs no write.
 ///
 /// # Errors
-/// What first prevents the start. Nothing is left running then.
+/// Returns the first startup error. Nothing is left running.
 pub fn start(config: Config) -> Starting {
     start_on(config, Arc::new(StdDisk))
 }
 
-/// A node that is starting. The future is boxed, as that of [`Node::stop`] is. Otherwise each crate that
-/// awaits it would compile the whole node anew.
+/// The startup future. It is boxed, like that of [`Node::stop`], because otherwise every crate that awaits it
+/// would compile the whole node again.
 pub type Starting = BoxFuture<'static, Result<Node, StartError>>;
 
-/// As [`start`], on another disk.
+/// Like [`start`], with a custom `Disk` implementation.
 ///
 /// # Errors
 /// As [`start`].
@@ -104,7 +104,7 @@ pub fn start_on(config: Config, disk: Arc<dyn Disk>) -> Starting {
     Box::pin(begin(config, disk, Arc::default()))
 }
 
-/// As [`start`], with loggers whose levels the process follows.
+/// Like [`start`], with `loggers` controlling the process's log levels.
 ///
 /// # Errors
 /// As [`start`].
@@ -122,22 +122,26 @@ async fn begin(config: Config, disk: Arc<dyn Disk>, loggers: Arc<Loggers>) -> Re
             return Err(error.into());
         }
     };
+
     let controller = shared.context.controller.clone();
     let started = tokio::select! {
         started = serve(shared, listeners, stores) => started,
         () = controller.stopped() => Err(ControllerError::Stopped.into()),
     };
     if started.is_err() {
-        // The next attempt must find the metadata log free. The first error says more than one from here.
+        // Release the metadata log for the next attempt. The startup error is more useful than an error from
+        // stopping.
         drop(controller.stop().await);
     }
+
     let (node, refusal) = started?;
     let Some(refusal) = refusal else { return Ok(node) };
     node.stop().await;
     Err(StartError::Restore(refusal))
 }
 
-/// Makes a node that has opened the quorum a broker that serves, unless its restore is refused.
+/// Starts the broker once the quorum is open. If a restore fails, returns the error along with the node,
+/// which the caller must stop.
 async fn serve(
     shared: SharedServer,
     listeners: Vec<Reserved>,
@@ -148,10 +152,12 @@ async fn serve(
     let config = &settings.config;
     let controller = context.controller.clone();
     let NodeStorage { mut found, identity, directories, file_systems, failures, .. } = storage;
+
     let addresses = listeners.iter().filter_map(|it| Some((it.name().clone(), it.local_addr().ok()?)));
     let addresses = addresses.chain(server.addresses().iter().cloned()).collect();
     let http_address = http.as_ref().and_then(|listener| listener.local_addr().ok());
     let admin_address = admin.as_ref().and_then(|listener| listener.local_addr().ok());
+
     let questions = admin::Questions::new(Arc::clone(&context), directories.clone());
     let tasks = TaskTracker::new();
     let stopping = CancellationToken::new();
@@ -164,24 +170,29 @@ async fn serve(
     if let Some(admin) = admin {
         tasks.spawn_on(questions.clone().serve(admin, stopping.clone()), &control.handle());
     }
-    // Directories are written to only now: if their metadata is refused, they stay as they were.
+
+    // Write to the directories only now, so that they stay untouched if their metadata is rejected.
     found.complete(&*disk)?;
     let registration = registration(&context.access.config(), &identity, &directories, &listeners)?;
     let request = registration.request(identity.cluster_id.clone());
+
     // An active controller has all committed metadata, so the logs can be opened while the broker registers.
     // Later changes are applied like any others. The only controller of a cluster is active by now.
     let early =
         controller.is_active().then(|| Loading::begin(&context, directories.clone(), controller.image()));
+
     let client_id = Str::from(format!("broker-{}", config.node_id));
     let channel = ControllerChannel::new(controller.clone(), client_id, CONTROLLER_DEADLINE);
     let interval = lifecycle::interval(config);
     let lifecycle = Lifecycle::start(&control.handle(), channel.clone(), request, interval);
     let broker_epoch = lifecycle.registered().await.map_err(StartError::Registration)?;
+
     let loading = match early {
         Some(early) => early,
         None => Loading::begin(&context, directories, metadata_from(&controller, broker_epoch).await),
     };
     let loaded = loading.end().await?;
+
     let member = Membership { context, channel, lifecycle };
     let broker = assemble(&identity, loaded, member, (tiering.as_ref(), backup), &tasks, stopping);
     file_systems.iter().for_each(|file_system| file_system.look());
@@ -198,33 +209,38 @@ async fn serve(
         http: http_address,
         admin: admin_address,
     };
+
     // From here on the probes report the broker.
     drop(begun.set(admin::Admin::of_broker(&node.broker)));
     questions.tell_of(&node.broker);
     node.spawn_background(failures, file_systems);
     node.spawn_members(settings);
     node.broker.catch_up().await;
+
     // Listen before the broker is unfenced: other brokers send clients here as soon as it is.
     let listen = |reserved: Reserved| reserved.listen_on(node.control.acceptor());
     let listeners = listeners.into_iter().map(listen).collect::<Result<_, _>>()?;
     node.broker.lifecycle.serve().await;
     node.broker.catch_up().await;
+
     if let Err(error) = node.broker.backup.restore_cluster().await {
         failing.disarm();
         return Ok((node, Some(error)));
     }
     node.broker.catch_up().await;
+
     node.serve(listeners);
     node.broker.backup.coordinate();
     node.broker.cleaner.start()?;
     node.broker.ready.store(true, Ordering::Release);
     failing.disarm();
+
     info!(node = node.broker.node_id, cluster = %node.broker.cluster_id, took = ?began.elapsed(), "broker started");
     Ok((node, None))
 }
 
-/// Waits for the metadata that has the broker's registration. Older metadata may lack what the cluster has
-/// decided.
+/// Waits for the metadata that contains the broker's registration. An older image may be missing committed
+/// changes.
 async fn metadata_from(controller: &ControllerHandle, broker_epoch: i64) -> Arc<MetadataImage> {
     let mut changes = controller.image_changes();
     match changes.wait_for(|image| image.offset() >= broker_epoch).await {
@@ -240,6 +256,7 @@ async fn bind(node: &NodeContext) -> Result<Vec<Reserved>, BindError> {
     let for_clients =
         |listener: &&crate::config::Listener| !config.controller_listener_names.contains(&listener.name);
     let single = config.listeners.iter().filter(for_clients).count() == 1;
+
     for listener in config.listeners.iter().filter(for_clients) {
         let name = listener.name.clone();
         let options = SocketOptions::of(config);
@@ -260,11 +277,12 @@ fn registration(
 ) -> Result<BrokerRegistration, LogError> {
     let mut endpoints = BrokerRegistration::endpoints(&config.advertised_listeners);
     for endpoint in endpoints.iter_mut().filter(|endpoint| endpoint.port == 0) {
-        // With port 0 the system chose the port, and clients must learn which.
+        // With port 0 the OS chose the port, so advertise the actual one.
         let own = bound.iter().find(|listener| listener.name().as_str() == &*endpoint.name);
         endpoint.port =
             own.and_then(|listener| listener.local_addr().ok()).map_or(0, |address| address.port());
     }
+
     Ok(BrokerRegistration {
         id: config.node_id,
         incarnation_id: identity.incarnation_id,
@@ -286,18 +304,19 @@ fn previous_epoch(directories: &[Arc<LogDirectory>]) -> Result<i64, LogError> {
         };
         epochs.push(mark.map_or(-1, |mark| mark.broker_epoch));
     }
+
     epochs.dedup();
     Ok(if let [same] = epochs.as_slice() { *same } else { -1 })
 }
 
-/// What was loaded for a metadata image.
+/// The logs and configuration loaded for a metadata image.
 struct Loaded {
     image: Arc<MetadataImage>,
     partitions: Arc<ReplicaManager>,
     current_config: Config,
 }
 
-/// Opens the logs that an image places here. From here on a crash counts as an unclean shutdown.
+/// Opens the logs that an image assigns to this broker. From then on a crash counts as an unclean shutdown.
 struct Loading(JoinHandle<Result<Loaded, LogError>>);
 
 impl Loading {
@@ -322,14 +341,14 @@ impl Loading {
     }
 }
 
-/// How the broker takes part in its cluster.
+/// The broker's handles for communicating with the controller.
 struct Membership {
     context: Arc<NodeContext>,
     channel: ControllerChannel,
     lifecycle: Lifecycle,
 }
 
-/// Builds the broker from what was loaded.
+/// Builds the broker from the loaded state.
 fn assemble(
     identity: &ControllerIdentity,
     loaded: Loaded,
@@ -344,24 +363,30 @@ fn assemble(
     let seed = u64::from_be_bytes(*identity.incarnation_id.as_bytes().first_chunk().unwrap_or(&[0; 8]));
     let (verifier, markers, leadership_check) = transaction_rpc(&context, &current_config, seed);
     let cleaner = LogCleaner::new(Arc::clone(&partitions), current_config.cleaner.clone());
+
     let groups = coordinators::groups(config);
     groups.apply(&image, &partitions);
     let transactions = coordinators::transactions(config, markers.clone());
     transactions.apply(&image, &partitions);
     let sharing = sharing(&context, channel.clone(), &partitions, &image);
+
     let replication =
         replication(config, &context.controller, &partitions, tasks).registered(lifecycle.epoch());
     replication.apply(&MetadataImage::empty(identity.cluster_id.clone()), &image);
+
     lifecycle.set_metadata_offset(image.offset(), false);
     lifecycle.cordon(partitions.cordoned());
+
     let slots = usize::try_from(config.fetch.session_slots).unwrap_or(0);
     let client_id = Str::from(format!("broker-{}-forwarding", config.node_id));
     let forwarding = ControllerChannel::new(context.controller.clone(), client_id, FORWARDING_DEADLINE);
+
     let tiering = tiering.map(|runtime| {
         let links =
             cluster_links(&context, channel.clone(), to_brokers(config, &context.controller, "tiering"));
         runtime.start(&current_config.remote_storage, Arc::clone(&partitions), links, stopping.clone())
     });
+
     let connections = to_brokers_within(config, &context.controller, "backup", UPLOAD_TIMEOUT);
     let links = cluster_links(&context, channel.clone(), connections);
     let backup = BackupService::start(
@@ -371,6 +396,7 @@ fn assemble(
         (Arc::clone(&partitions), Arc::clone(&image)),
         (tasks.clone(), stopping.clone()),
     );
+
     let resources = Resources {
         memory: memory(&current_config, &partitions),
         connections: ConnectionSlots::new(ConnectionLimits::of(&current_config.network)),
@@ -405,6 +431,7 @@ fn assemble(
         in_effect: InEffect::new(image),
         ready: AtomicBool::new(false),
     });
+
     crate::api::serve_own_requests(&broker);
     broker
 }
@@ -463,7 +490,7 @@ fn cluster_links(
     }
 }
 
-/// Connections to other brokers. Their client id names their purpose.
+/// Connections to other brokers, with `purpose` in their client ID.
 fn to_brokers(config: &Config, controller: &ControllerHandle, purpose: &str) -> Connections {
     to_brokers_within(config, controller, purpose, config.replication.socket_timeout)
 }
@@ -497,7 +524,7 @@ fn load(
 }
 
 impl Node {
-    /// What the request handlers share.
+    /// The state shared by request handlers.
     pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
     }
@@ -508,12 +535,12 @@ impl Node {
         found.map(|(_, address)| *address)
     }
 
-    /// The address for health and metrics, if it is on.
+    /// The address of the health and metrics listener, if enabled.
     pub fn http_address(&self) -> Option<std::net::SocketAddr> {
         self.http
     }
 
-    /// The address of the admin port, if it is on.
+    /// The address of the admin port, if enabled.
     pub fn admin_address(&self) -> Option<std::net::SocketAddr> {
         self.admin
     }
@@ -541,6 +568,7 @@ impl Node {
                 () = health => failed.cancel(),
             }
         });
+
         for background_task in BackgroundTask::all(&broker.partitions, file_systems, clock::monotonic()) {
             background_task.spawn(&broker.resources.stopping, &self.tasks);
         }
@@ -554,6 +582,7 @@ impl Node {
         let stopping = broker.resources.stopping.clone();
         let context = Arc::clone(broker.partitions.context());
         let epoch = broker.lifecycle.epoch();
+
         self.tasks.spawn_on(propose(context, epoch, channel.clone(), stopping.clone()), &control);
         if settings.config.roles.controller {
             let controller = broker.controller.clone();

@@ -1,4 +1,4 @@
-//! Stops a node in order.
+//! Graceful shutdown of a node.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -10,14 +10,14 @@ use tracing::{info, warn};
 use super::Node;
 use crate::backup::LAST_POINT_TIMEOUT;
 
-/// How long to wait until the metadata says that this broker has left.
+/// How long to wait for the metadata to show that this broker is no longer active.
 const TOLD: Duration = Duration::from_secs(1);
-/// How long requests in hand may take.
+/// How long to wait for in-flight requests.
 pub(super) const DRAIN: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// Stops the node: other brokers take over its partitions, requests in hand are answered, and all logs
-    /// are flushed and marked as clean. If others cannot do without this broker, it stops after
+    /// Stops the node: moves leadership to other brokers, completes in-flight requests, and flushes all logs
+    /// and marks them clean. If partitions still depend on this broker, it stops after
     /// `ottla.stop.patience.ms`.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(self.leave_and_close())
@@ -27,17 +27,18 @@ impl Node {
         let began = Instant::now();
         info!("broker stopping");
         if self.broker.ready.swap(false, Ordering::AcqRel) {
-            // Now, because a point is complete only while all partitions have a leader.
+            // Do this first, because a restore point can only be completed while all partitions have a
+            // leader.
             let last_point = self.broker.backup.take_last_point("the shutdown", LAST_POINT_TIMEOUT);
             self.failed.run_until_cancelled(last_point).await;
         }
 
-        // The broker serves clients until others lead its partitions. Clients are then told who does.
+        // The broker keeps serving until leadership has moved, and then redirects clients to the new leaders.
         self.broker.lifecycle.leave(self.broker.config.stop_patience, &self.failed).await;
         self.broker.partitions.directories().iter().for_each(|directory| directory.resign());
 
-        // Once the metadata in effect says so, this broker leads nothing. Requests that wait for replicas are
-        // answered then, so that they do not keep their connections open.
+        // Once that metadata is applied, this broker leads no partitions. That completes the requests waiting
+        // for replication, so that they do not keep their connections open.
         let id = self.broker.node_id;
         let left = self.broker.until(|image| image.active_broker(id).is_none());
         if tokio::time::timeout(TOLD, left).await.is_err() {
@@ -46,12 +47,14 @@ impl Node {
                  shutting down anyway"
             );
         }
+
         self.broker.resources.stopping.cancel();
         self.broker.sharing.close_all();
         self.broker.groups.stop();
         self.broker.transactions.stop();
         self.broker.share_states().stop();
         self.broker.replication.stop();
+
         self.connections.close();
         if tokio::time::timeout(DRAIN, self.connections.wait()).await.is_err() {
             warn!(
@@ -59,10 +62,12 @@ impl Node {
                 "timed out waiting for connections to close during shutdown; shutting down anyway"
             );
         }
+
         self.tasks.close();
         if tokio::time::timeout(DRAIN, self.tasks.wait()).await.is_err() {
             warn!("timed out waiting for background tasks during shutdown; shutting down anyway");
         }
+
         let epoch = self.broker.lifecycle.epoch().load(Ordering::Acquire);
         let partitions = self.broker.partitions.clone();
         let per_directory = usize::try_from(self.broker.current_config().log.recovery_threads).unwrap_or(1);
@@ -78,7 +83,9 @@ impl Node {
                  the next start. Please report this bug"
             );
         }
-        // From here on another node leads the quorum. Requests that still come here are told so.
+
+        // Hands over quorum leadership. The listeners stop afterward, so that late requests learn of the
+        // change.
         if let Err(error) = self.broker.controller.stop().await {
             warn!(%error, "the controller did not shut down cleanly; shutting down anyway");
         }

@@ -1,4 +1,4 @@
-//! Quotas of new connections per address (KIP-612, `connection_creation_rate`).
+//! Per-IP connection rate quotas (KIP-612, `connection_creation_rate`).
 
 use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs as _};
@@ -17,14 +17,14 @@ pub(super) struct Limits {
     own: HashMap<IpAddr, f64>,
 }
 
-/// The limits, and the rates of addresses that have one.
+/// The limits, and the connection rate of each limited address.
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
     limits: Limits,
     rates: QuotaEntities<IpAddr, Rate>,
 }
 
-/// The addresses of a host. Asks the name server, so it must not run on a task of the runtime.
+/// Resolves a host name. Blocks on DNS, so it must not run on an async task.
 pub fn addresses_of(host: &str) -> Vec<IpAddr> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return vec![address.to_canonical()];
@@ -34,7 +34,7 @@ pub fn addresses_of(host: &str) -> Vec<IpAddr> {
 }
 
 impl Limits {
-    /// The limits for addresses in the image. Asks the name server, as [`addresses_of`].
+    /// Reads the IP quotas from the image. Blocks on DNS, like [`resolve_host`].
     pub(super) fn of(image: &SecurityImage) -> Self {
         let mut limits = Self::default();
         for (entity, values) in &image.quotas {
@@ -60,21 +60,22 @@ impl Limits {
 }
 
 impl Addresses {
-    /// Puts new limits into effect.
     pub(super) fn limit(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
-    /// Counts a new connection. If there are too many, returns the pause after which to close it unserved.
+    /// Records a new connection. If it exceeds the quota, returns the delay after which to close it.
     pub(super) fn connect(&mut self, address: IpAddr, window: Window, now: Instant) -> Option<Duration> {
         let address = address.to_canonical();
         let limit = self.limits.own.get(&address).copied().or(self.limits.default)?;
+
         let rate = self.rates.of(address, |rate| rate.is_silent(window, now));
         rate.record(1.0, window, now);
         let pause = rate.throttle(limit, window, now);
         if pause.is_zero() {
             return None;
         }
+
         rate.take_back(1.0);
         Some(pause.min(window.sample))
     }
@@ -96,8 +97,10 @@ mod tests {
         let mut addresses = Addresses::default();
         let here: IpAddr = [127, 0, 0, 1].into();
         let there: IpAddr = [10, 0, 0, 1].into();
+
         addresses.limit(Limits::of(&image));
         assert_eq!(addresses.connect(here, window, now), None, "no limit");
+
         for (name, rate) in [(Some("127.0.0.1"), 0.2), (None, 0.1)] {
             let entity = vec![(Str::from("ip"), name.map(Str::from))];
             image.quotas.insert(entity, BTreeMap::from([(Str::from("connection_creation_rate"), rate)]));
@@ -106,8 +109,10 @@ mod tests {
         let mut served =
             |address| (0..9).filter(|_| addresses.connect(address, window, now).is_none()).count();
         assert_eq!((served(here), served(there)), (2, 1));
+
         let mapped = IpAddr::V6(std::net::Ipv4Addr::LOCALHOST.to_ipv6_mapped());
         assert_eq!(addresses.connect(mapped, window, now), Some(Duration::from_secs(1)), "the same address");
+
         let later = now + Duration::from_secs(11);
         assert_eq!(addresses.connect(here, window, later), None, "refused ones do not count");
     }

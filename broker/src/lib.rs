@@ -10,11 +10,11 @@ pub mod admin;
 #[expect(clippy::disallowed_methods, reason = "handlers read clocks, and wait")]
 pub mod api;
 pub mod backup;
-#[expect(clippy::disallowed_methods, reason = "the way to the blocking pool")]
+#[expect(clippy::disallowed_methods, reason = "wraps the blocking pool")]
 mod blocking;
-#[expect(clippy::disallowed_methods, reason = "the tasks of a member of the cluster")]
+#[expect(clippy::disallowed_methods, reason = "runs the heartbeat and probe tasks")]
 pub mod broker;
-#[expect(clippy::disallowed_methods, reason = "threads that pace themselves")]
+#[expect(clippy::disallowed_methods, reason = "runs throttled threads")]
 pub mod cleaner;
 pub mod cli;
 pub mod client_metrics;
@@ -31,7 +31,7 @@ pub mod partition;
 pub mod quota;
 pub mod replication;
 pub mod request;
-#[expect(clippy::disallowed_methods, reason = "stores states, sends dead letters, and waits")]
+#[expect(clippy::disallowed_methods, reason = "persists state, writes DLQ records, and waits")]
 pub mod share_leader;
 #[expect(clippy::disallowed_methods, reason = "a task waits for signals")]
 pub mod signals;
@@ -42,7 +42,7 @@ pub mod telemetry;
 pub mod tiering;
 #[expect(clippy::disallowed_methods, reason = "drivers sleep here")]
 mod timer;
-#[expect(clippy::disallowed_methods, reason = "sends to other brokers, and tries again")]
+#[expect(clippy::disallowed_methods, reason = "sends and retries inter-broker requests")]
 pub mod transaction_rpc;
 
 pub use ottla_config as config;

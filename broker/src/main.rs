@@ -38,8 +38,8 @@ const LOCKED: Duration = Duration::from_secs(15);
 const LOCKED_STILL: Duration = Duration::from_millis(200);
 
 fn main() -> ExitCode {
-    if let Some(ended) = ottla_tools::run_as_called() {
-        return ended;
+    if let Some(exit_code) = ottla_tools::run_as_called() {
+        return exit_code;
     }
 
     let result = match Cli::parse().action(cli::environment(), cli::host_name()) {
@@ -60,10 +60,9 @@ fn main() -> ExitCode {
 /// Formats the error with its causes, skipping those that the message already contains.
 fn once(error: &anyhow::Error) -> String {
     let causes = error.chain().skip(1).map(ToString::to_string);
-    causes.fold(
-        error.to_string(),
-        |told, cause| if told.contains(&cause) { told } else { format!("{told}: {cause}") },
-    )
+    causes.fold(error.to_string(), |message, cause| {
+        if message.contains(&cause) { message } else { format!("{message}: {cause}") }
+    })
 }
 
 fn format(args: &FormatArgs, sources: &Sources) -> anyhow::Result<()> {

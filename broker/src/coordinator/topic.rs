@@ -146,10 +146,10 @@ mod tests {
     }
 
     #[test]
-    fn the_topic_of_transactions_is_as_configured() {
+    fn the_transaction_topic_follows_the_config() {
         let shape = |overrides: &[(&str, &str)], brokers| {
             let topic = named(TRANSACTIONS_TOPIC, overrides, brokers);
-            let value = |name: &str| topic.configs.iter().find(|it| &*it.name == name)?.value.clone();
+            let value = |name: &str| topic.configs.iter().find(|config| &*config.name == name)?.value.clone();
             let min_isr = value("min.insync.replicas").unwrap();
             let segment = value("segment.bytes").unwrap();
             format!("{} {} {min_isr} {segment}", topic.num_partitions, topic.replication_factor)
@@ -169,28 +169,30 @@ mod tests {
     fn named(name: &str, overrides: &[(&str, &str)], brokers: i32) -> CreatableTopic {
         let mut image = MetadataImage::empty("cluster".into());
         for broker_id in 1..=brokers {
-            image.apply(&RegisterBrokerRecord { broker_id, ..Default::default() }.into()).expect("it fits");
+            image
+                .apply(&RegisterBrokerRecord { broker_id, ..Default::default() }.into())
+                .expect("a valid record");
         }
         internal_topic(name, &Config::from_overrides(overrides).expect("valid"), &image.cluster)
             .expect("internal")
     }
 
     #[test]
-    fn the_topic_is_as_configured() {
+    fn the_offsets_topic_follows_the_config() {
         let changed =
             of(&[("offsets.topic.num.partitions", "7"), ("offsets.topic.segment.bytes", "2000000")], 1);
         assert_eq!((changed.num_partitions, changed.replication_factor), (7, 1));
         let segment = changed.configs.iter().find(|config| &*config.name == "segment.bytes");
         assert_eq!(segment.and_then(|config| config.value.as_deref()), Some("2000000"));
 
-        let asked = of(&[(REPLICATION_FACTOR, "3")], 1);
-        assert_eq!(asked.replication_factor, 3, "what was asked for is not lowered");
+        let explicit = of(&[(REPLICATION_FACTOR, "3")], 1);
+        assert_eq!(explicit.replication_factor, 3, "an explicit value is not lowered");
     }
 
     /// The replication factor is permanent, so it must not depend on which brokers happen to be up when the
     /// first group connects.
     #[test]
-    fn only_a_node_that_is_the_whole_cluster_asks_for_fewer_replicas_than_the_default() {
+    fn only_a_single_node_cluster_lowers_the_default_replication_factor() {
         let replicas = |overrides: &[(&str, &str)], brokers| {
             let node = [
                 ("process.roles", "broker,controller"),
@@ -213,16 +215,24 @@ mod tests {
         assert_eq!(replicas(&[("controller.quorum.voters", voters)], 1), 3, "the first of three");
 
         let broker = [("process.roles", "broker"), ("listeners", "PLAINTEXT://:9092")];
-        assert_eq!(replicas(&broker, 1), 3, "controllers are elsewhere, and brokers may be");
+        assert_eq!(replicas(&broker, 1), 3, "a broker-only node may have peers");
         assert_eq!(replicas(&[(REPLICATION_FACTOR, "1")], 4), 1);
     }
 
     #[test]
-    fn the_topic_of_share_states_is_made_as_configured_or_like_that_of_transactions() {
-        let made = |overrides: &[(&str, &str)]| {
+    fn the_share_state_topic_defaults_to_the_transaction_topic_settings() {
+        let shape = |overrides: &[(&str, &str)]| {
             let topic = named(SHARE_STATE_TOPIC, overrides, 1);
             let config = |name: &str| {
-                topic.configs.iter().find(|it| it.name == name).unwrap().value.as_deref().unwrap().to_owned()
+                topic
+                    .configs
+                    .iter()
+                    .find(|entry| entry.name == name)
+                    .unwrap()
+                    .value
+                    .as_deref()
+                    .unwrap()
+                    .to_owned()
             };
             (
                 topic.num_partitions,
@@ -234,7 +244,7 @@ mod tests {
 
         let transactions =
             [("transaction.state.log.replication.factor", "2"), ("transaction.state.log.min.isr", "1")];
-        assert_eq!(made(&transactions), (50, 2, "1".into(), "104857600".into()));
+        assert_eq!(shape(&transactions), (50, 2, "1".into(), "104857600".into()));
 
         let own = [
             ("share.coordinator.state.topic.num.partitions", "7"),
@@ -242,6 +252,6 @@ mod tests {
             ("share.coordinator.state.topic.min.isr", "3"),
             ("share.coordinator.state.topic.segment.bytes", "2000000"),
         ];
-        assert_eq!(made(&[&transactions[..], &own].concat()), (7, 4, "3".into(), "2000000".into()));
+        assert_eq!(shape(&[&transactions[..], &own].concat()), (7, 4, "3".into(), "2000000".into()));
     }
 }

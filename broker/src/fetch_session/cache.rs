@@ -168,8 +168,8 @@ impl Sessions {
     pub fn begin(
         &self,
         (id, epoch): (i32, i32),
-        by_id: bool,
-        wanted: Vec<Wanted>,
+        uses_topic_ids: bool,
+        requested: Vec<Wanted>,
         forgotten: &[PartitionKey],
         now: Instant,
     ) -> Result<(Context, Vec<Wanted>), ErrorCode> {
@@ -179,7 +179,7 @@ impl Sessions {
             }
             let context =
                 if epoch == FINAL { Context::Sessionless } else { Context::Full { of_replica: false } };
-            return Ok((context, wanted));
+            return Ok((context, requested));
         }
 
         let slot = self.cache.lock().sessions.get(&id).cloned().ok_or(ErrorCode::FetchSessionIdNotFound)?;
@@ -187,11 +187,11 @@ impl Sessions {
         if session.epoch != epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
-        if session.by_id != by_id {
+        if session.by_id != uses_topic_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
 
-        session.partitions.update(wanted, forgotten);
+        session.partitions.update(requested, forgotten);
         if session.partitions.len() == 0 {
             self.cache.lock().sessions.remove(&id);
             return Ok((Context::Sessionless, Vec::new()));
@@ -209,32 +209,39 @@ impl Sessions {
     pub fn finish(
         &self,
         context: Context,
-        by_id: bool,
-        wanted: Vec<Wanted>,
-        mut answers: Vec<(PartitionKey, PartitionData)>,
+        uses_topic_ids: bool,
+        requested: Vec<Wanted>,
+        mut results: Vec<(PartitionKey, PartitionData)>,
         now: Instant,
     ) -> (i32, Vec<(PartitionKey, PartitionData)>) {
         match context {
-            Context::Sessionless => (0, answers),
-            Context::Full { of_replica } => {
-                if !self.cache.lock().make_room(self.slots, (of_replica, wanted.len()), now) {
-                    return (0, answers);
+            Context::Sessionless => (0, results),
+            Context::Full { of_replica: is_follower } => {
+                if !self.cache.lock().make_room(self.slots, (is_follower, requested.len()), now) {
+                    return (0, results);
                 }
 
                 let mut partitions = SessionPartitions::default();
-                partitions.update(wanted, &[]);
-                for (key, data) in &answers {
+                partitions.update(requested, &[]);
+                for (key, data) in &results {
                     partitions.note(key, data);
                 }
 
-                let session = Session { by_id, of_replica, epoch: 1, partitions, created: now, used: now };
-                (self.open(session, now), answers)
+                let session = Session {
+                    by_id: uses_topic_ids,
+                    of_replica: is_follower,
+                    epoch: 1,
+                    partitions,
+                    created: now,
+                    used: now,
+                };
+                (self.open(session, now), results)
             }
             Context::Incremental(fetch) => {
                 if let Some(mut session) = fetch.session() {
-                    answers.retain(|(key, data)| session.partitions.note(key, data));
+                    results.retain(|(key, data)| session.partitions.note(key, data));
                 }
-                (fetch.id, answers)
+                (fetch.id, results)
             }
         }
     }
@@ -269,18 +276,18 @@ impl Cache {
 
     /// Evicts a session to make room for one of `rank`. Returns false if none is evictable.
     fn evict(&mut self, rank: Rank, now: Instant) -> bool {
-        let age = |since: Instant| now.saturating_duration_since(since) > EVICTION;
+        let is_old = |since: Instant| now.saturating_duration_since(since) > EVICTION;
         let rows = self.sessions.iter().filter_map(|(id, slot)| {
             // A locked session is in use, so it is not stale.
             let session = slot.0.try_lock()?;
-            let displaceable = age(session.created) || (rank.0 && !session.of_replica);
+            let displaceable = is_old(session.created) || (rank.0 && !session.of_replica);
             Some((*id, session.used, displaceable, (session.of_replica, session.partitions.len())))
         });
         let rows: Vec<_> = rows.collect();
 
-        let silent = rows.iter().filter(|row| age(row.1)).min_by_key(|row| row.1);
+        let stale = rows.iter().filter(|row| is_old(row.1)).min_by_key(|row| row.1);
         let smaller = rows.iter().filter(|row| row.2 && row.3 < rank).min_by_key(|row| row.3);
-        let Some((id, ..)) = silent.or(smaller) else { return false };
+        let Some((id, ..)) = stale.or(smaller) else { return false };
         self.sessions.remove(id);
         true
     }

@@ -85,8 +85,8 @@ struct CachedPartition {
 }
 
 impl CachedPartition {
-    fn new(wanted: Wanted, place: u64) -> Self {
-        Self { wanted, place, high_watermark: -1, log_start_offset: -1, subscription: None }
+    fn new(params: Wanted, position: u64) -> Self {
+        Self { wanted: params, place: position, high_watermark: -1, log_start_offset: -1, subscription: None }
     }
 
     fn is_subscribed_to(&self, partition: &Arc<Partition>) -> bool {
@@ -105,8 +105,8 @@ impl CachedPartition {
         self.high_watermark = if failed || diverges { -1 } else { data.high_watermark };
         self.log_start_offset = data.log_start_offset;
 
-        let elsewhere = data.preferred_read_replica >= 0;
-        has_records(data) || moved || failed || elsewhere || diverges
+        let is_redirected = data.preferred_read_replica >= 0;
+        has_records(data) || moved || failed || is_redirected || diverges
     }
 }
 
@@ -134,17 +134,17 @@ impl SessionPartitions {
     }
 
     /// Applies the changes of a request.
-    pub(super) fn update(&mut self, wanted: Vec<Wanted>, forgotten: &[PartitionKey]) {
-        for wanted in wanted {
-            if let Some((id, cached)) = self.get(&wanted.key) {
-                cached.wanted = Wanted { key: cached.wanted.key.clone(), ..wanted };
-                let place = cached.place;
-                self.active.insert(place, id);
+    pub(super) fn update(&mut self, requested: Vec<Wanted>, forgotten: &[PartitionKey]) {
+        for params in requested {
+            if let Some((id, cached)) = self.get(&params.key) {
+                cached.wanted = Wanted { key: cached.wanted.key.clone(), ..params };
+                let position = cached.place;
+                self.active.insert(position, id);
             } else {
                 let id = self.next_place;
-                let wanted = Wanted { key: wanted.key.owned(), ..wanted };
-                self.ids.insert(wanted.key.clone(), id);
-                self.by_id.insert(id, CachedPartition::new(wanted, id));
+                let params = Wanted { key: params.key.owned(), ..params };
+                self.ids.insert(params.key.clone(), id);
+                self.by_id.insert(id, CachedPartition::new(params, id));
                 self.active.insert(id, id);
                 self.next_place += 1;
             }
@@ -172,15 +172,16 @@ impl SessionPartitions {
 
         self.next_recheck = now.plus(interval_ms);
         if previous == Some(reader) {
-            let in_turn = self.by_id.range(self.recheck_from..).chain(self.by_id.range(..self.recheck_from));
-            for (id, cached) in in_turn.take(RECHECKED) {
+            let round_robin =
+                self.by_id.range(self.recheck_from..).chain(self.by_id.range(..self.recheck_from));
+            for (id, cached) in round_robin.take(RECHECKED) {
                 self.active.insert(cached.place, *id);
                 self.recheck_from = id + 1;
             }
             return;
         }
 
-        if previous.is_some_and(|it| it.isolation != reader.isolation) {
+        if previous.is_some_and(|old| old.isolation != reader.isolation) {
             self.by_id.values_mut().for_each(|cached| cached.subscription = None);
         }
         self.active = self.by_id.iter().map(|(id, cached)| (cached.place, *id)).collect();
@@ -203,9 +204,10 @@ impl SessionPartitions {
         for id in self.active.values() {
             let Some(cached) = self.by_id.get_mut(id) else { continue };
             let partition = find(&cached.wanted.key);
-            if !partition.as_ref().is_ok_and(|it| cached.is_subscribed_to(it)) {
-                let subscribe =
-                    |it: &Arc<Partition>| (Arc::downgrade(it), it.subscribe(&self.feed, *id, isolation));
+            if !partition.as_ref().is_ok_and(|replica| cached.is_subscribed_to(replica)) {
+                let subscribe = |replica: &Arc<Partition>| {
+                    (Arc::downgrade(replica), replica.subscribe(&self.feed, *id, isolation))
+                };
                 cached.subscription = partition.as_ref().ok().map(subscribe);
             }
             targets.push(FetchTarget { wanted: cached.wanted.clone(), partition });
@@ -215,8 +217,8 @@ impl SessionPartitions {
 
     /// Skips the partition until it changes.
     pub(super) fn set_idle(&mut self, key: &PartitionKey) {
-        if let Some(place) = self.get(key).map(|(_, cached)| cached.place) {
-            self.active.remove(&place);
+        if let Some(position) = self.get(key).map(|(_, cached)| cached.place) {
+            self.active.remove(&position);
         }
     }
 
@@ -226,14 +228,14 @@ impl SessionPartitions {
         let end = self.next_place;
         let Some((id, cached)) = self.get(key) else { return true };
 
-        let news = cached.is_news(data);
+        let must_respond = cached.is_news(data);
         if has_records(data) {
-            let place = std::mem::replace(&mut cached.place, end);
-            self.active.remove(&place);
+            let position = std::mem::replace(&mut cached.place, end);
+            self.active.remove(&position);
             self.active.insert(end, id);
             self.next_place += 1;
         }
-        news
+        must_respond
     }
 
     /// The idle partitions, each with the log start offset that its client knows.

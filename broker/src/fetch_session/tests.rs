@@ -14,7 +14,7 @@ use crate::partition::Isolation;
 fn active(context: &Context) -> Vec<Wanted> {
     let Context::Incremental(fetch) = context else { panic!("{context:?}") };
     let (_, targets) = fetch.targets(Isolation::LogEnd, |_| Err(ErrorCode::UnknownTopicId)).unwrap();
-    targets.into_iter().map(|it| it.wanted).collect()
+    targets.into_iter().map(|target| target.wanted).collect()
 }
 
 fn key(partition: i32) -> PartitionKey {
@@ -58,7 +58,7 @@ fn open(sessions: &Sessions, now: Instant) -> i32 {
 }
 
 #[test]
-fn only_news_are_told() {
+fn an_incremental_response_includes_only_changed_partitions() {
     let sessions = Sessions::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
@@ -66,12 +66,12 @@ fn only_news_are_told() {
 
     let (context, all) = sessions.begin((id, 1), false, vec![], &[], now).unwrap();
     assert_eq!(active(&context).len(), 2, "both are remembered");
-    let (same, told) = sessions.finish(context, false, all, answers(&[(0, 5, b""), (1, 6, b"")]), now);
-    assert_eq!((same, partitions(&told)), (id, vec![1]));
+    let (same, included) = sessions.finish(context, false, all, answers(&[(0, 5, b""), (1, 6, b"")]), now);
+    assert_eq!((same, partitions(&included)), (id, vec![1]));
 }
 
 #[test]
-fn an_error_is_told_and_so_is_its_end() {
+fn a_partition_is_included_while_it_fails_and_once_after_it_recovers() {
     let sessions = Sessions::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
@@ -80,13 +80,13 @@ fn an_error_is_told_and_so_is_its_end() {
         let (context, all) = sessions.begin((id, epoch), false, vec![], &[], now).unwrap();
         let mut rows = answers(&[(0, 5, b""), (1, 5, b"")]);
         rows[0].1.error_code = error;
-        let (_, told) = sessions.finish(context, false, all, rows, now);
-        assert_eq!(partitions(&told), expected, "epoch {epoch}");
+        let (_, included) = sessions.finish(context, false, all, rows, now);
+        assert_eq!(partitions(&included), expected, "epoch {epoch}");
     }
 }
 
 #[test]
-fn what_had_data_goes_to_the_end() {
+fn a_partition_that_returned_records_is_read_last() {
     let sessions = Sessions::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
@@ -114,7 +114,7 @@ fn partitions_are_added_changed_and_forgotten() {
 }
 
 #[test]
-fn wrong_ids_epochs_and_kinds_are_refused() {
+fn rejects_a_wrong_session_id_epoch_or_topic_id_usage() {
     let sessions = Sessions::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
@@ -126,7 +126,7 @@ fn wrong_ids_epochs_and_kinds_are_refused() {
 }
 
 #[test]
-fn the_final_epoch_closes() {
+fn the_final_epoch_closes_the_session() {
     let sessions = Sessions::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
@@ -136,7 +136,7 @@ fn the_final_epoch_closes() {
 }
 
 #[test]
-fn a_full_cache_gives_slots_of_the_silent_only() {
+fn a_full_cache_evicts_only_stale_sessions() {
     let sessions = Sessions::new(1, 7);
     let start = Instant::now();
     let first = open(&sessions, start);
@@ -148,17 +148,17 @@ fn a_full_cache_gives_slots_of_the_silent_only() {
 }
 
 #[test]
-fn a_followers_session_takes_a_consumers_slot_and_not_the_other_way_round() {
+fn a_follower_session_evicts_a_consumer_session_but_not_vice_versa() {
     let sessions = Sessions::new(1, 7);
     let now = Instant::now();
     open(&sessions, now);
-    let full = |of_replica: bool| {
+    let full = |is_follower: bool| {
         let (context, all) = sessions.begin((0, 0), false, vec![wanted(0, 0)], &[], now).unwrap();
-        let context = if of_replica { context.of_replica() } else { context };
+        let context = if is_follower { context.of_replica() } else { context };
         sessions.finish(context, false, all, answers(&[(0, 5, b"")]), now).0
     };
 
-    assert_eq!(full(false), 0, "a consumer waits until one is silent");
+    assert_eq!(full(false), 0, "a consumer cannot evict a fresh session");
     let id = full(true);
     assert!(id > 0);
     assert_eq!(full(false), 0);
@@ -166,22 +166,22 @@ fn a_followers_session_takes_a_consumers_slot_and_not_the_other_way_round() {
 }
 
 #[test]
-fn a_request_that_the_client_has_abandoned_lets_no_partition_idle() {
+fn a_superseded_request_cannot_mark_partitions_idle() {
     let sessions = Sessions::new(10, 7);
     let now = Instant::now();
     let id = open(&sessions, now);
     let requests = [1, 2].map(|epoch| sessions.begin((id, epoch), false, vec![], &[], now).unwrap().0);
 
-    for (request, left) in requests.iter().zip([2, 1]) {
+    for (request, still_active) in requests.iter().zip([2, 1]) {
         let Context::Incremental(fetch) = request else { panic!("{request:?}") };
         let target = FetchTarget { wanted: wanted(0, 0), partition: Err(ErrorCode::UnknownTopicId) };
         fetch.set_idle([target].iter(), |_, _| true);
-        assert_eq!(active(&requests[1]).len(), left);
+        assert_eq!(active(&requests[1]).len(), still_active);
     }
 }
 
 #[test]
-fn idle_partitions_are_rechecked_a_few_at_a_time_and_all_in_turn() {
+fn idle_partitions_are_rechecked_in_round_robin_batches() {
     let mut session = SessionPartitions::default();
     session.update((0..300).map(|index| wanted(index, 0)).collect(), &[]);
     let mut read_at = |now, acl_version| {
@@ -189,13 +189,13 @@ fn idle_partitions_are_rechecked_a_few_at_a_time_and_all_in_turn() {
             SessionReader { isolation: Isolation::LogEnd, follower: None, is_valid: true, acl_version };
         session.set_reader(reader, Millis(now), 10);
         let (_, targets) = session.targets(Isolation::LogEnd, |_| Err(ErrorCode::UnknownTopicId));
-        targets.iter().for_each(|it| session.set_idle(&it.wanted.key));
-        Vec::from_iter(targets.iter().map(|it| it.wanted.key.partition))
+        targets.iter().for_each(|target| session.set_idle(&target.wanted.key));
+        Vec::from_iter(targets.iter().map(|target| target.wanted.key.partition))
     };
 
     assert_eq!((read_at(0, 0).len(), read_at(9, 0).len()), (300, 0));
     let rechecks = [10, 20, 30].map(|now| read_at(now, 0));
-    assert!(rechecks.iter().all(|it| it.len() == RECHECKED));
+    assert!(rechecks.iter().all(|batch| batch.len() == RECHECKED));
     assert!((0..300).all(|index| rechecks.concat().contains(&index)));
 
     assert_eq!(read_at(31, 1).len(), 300, "the ACLs have changed");

@@ -59,13 +59,13 @@ async fn begin(config: Config, loggers: Arc<Loggers>) -> Result<ControllerNode, 
     let stopping = CancellationToken::new();
 
     if let Some(http) = http {
-        let begun = Arc::default();
-        tasks.spawn_on(admin::serve(http, Arc::clone(&begun), stopping.clone()), control.acceptor());
-        drop(begun.set(admin::Admin::of_controller(&context)));
+        let shared_admin = Arc::default();
+        tasks.spawn_on(admin::serve(http, Arc::clone(&shared_admin), stopping.clone()), control.acceptor());
+        drop(shared_admin.set(admin::Admin::of_controller(&context)));
     }
     if let Some(admin) = admin {
-        let questions = admin::Questions::new(Arc::clone(&context), Vec::new());
-        tasks.spawn_on(questions.serve(admin, stopping.clone()), &control.handle());
+        let service = admin::Questions::new(Arc::clone(&context), Vec::new());
+        tasks.spawn_on(service.serve(admin, stopping.clone()), &control.handle());
     }
     tasks.spawn(look(storage.file_systems, stopping.clone()));
 
@@ -89,8 +89,8 @@ async fn look(file_systems: Vec<Arc<FileSystem>>, stopping: CancellationToken) {
     let file_systems = Arc::new(file_systems);
     loop {
         let all = Arc::clone(&file_systems);
-        let look = move || all.iter().for_each(|file_system| file_system.look());
-        if tokio::task::spawn_blocking(look).await.is_err() {
+        let check = move || all.iter().for_each(|file_system| file_system.look());
+        if tokio::task::spawn_blocking(check).await.is_err() {
             warn!("internal error: the disk space check panicked; it will run again. Please report this bug");
         }
 

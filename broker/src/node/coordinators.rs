@@ -19,8 +19,8 @@ use crate::transaction_rpc::Markers;
 pub(super) fn groups(config: &Config) -> Coordinator<Shard> {
     let run = |(id, work): (Str, Work)| {
         let report = |outcome: std::io::Result<Outcome>| {
-            Box::new(move |shard: &mut Shard, turn: &mut _| match outcome {
-                Ok(outcome) => shard.on_outcome(&id, outcome, turn),
+            Box::new(move |shard: &mut Shard, context: &mut _| match outcome {
+                Ok(outcome) => shard.on_outcome(&id, outcome, context),
                 Err(error) => {
                     tracing::warn!(group = %id, %error, "a background task of the group coordinator failed; retrying");
                 }
@@ -45,23 +45,24 @@ pub(super) fn transactions(config: &Config, markers: Markers) -> Coordinator<Tra
         let markers = markers.clone();
         let written = async move { markers.write(marker, partitions).await.is_ok() };
         let report = |are_written| {
-            Box::new(move |it: &mut Transactions, turn: &mut _| it.on_markers(&id, are_written, turn))
-                as Job<_>
+            Box::new(move |state: &mut Transactions, context: &mut _| {
+                state.on_markers(&id, are_written, context)
+            }) as Job<_>
         };
         written.map(report).boxed()
     };
 
-    let own = TransactionsConfig::of(config);
-    Coordinator::new(config.node_id, own, own.runtime, on_tokio(write))
+    let txn_config = TransactionsConfig::of(config);
+    Coordinator::new(config.node_id, txn_config, txn_config.runtime, on_tokio(write))
 }
 
 /// Creates the share coordinator.
 pub(super) fn share_states(config: &Config) -> Coordinator<ShareState> {
-    let own = config.group.share.coordinator;
+    let share_config = config.group.share.coordinator;
     Coordinator::new(
         config.node_id,
-        own,
-        ShareState::settings(&own),
+        share_config,
+        ShareState::settings(&share_config),
         on_tokio::<ShareState>(|never| match never {}),
     )
 }

@@ -50,7 +50,7 @@ pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle, replicas: 
         loop {
             tokio::time::sleep(STALL_TICK).await;
             directories.iter().for_each(|directory| tick(&broker, directory));
-            if directories.iter().any(|it| it.stalls().state() >= DiskState::Slow) {
+            if directories.iter().any(|dir| dir.stalls().state() >= DiskState::Slow) {
                 // If the blocked worker was the last to poll the sockets, no other does until it is woken.
                 workers.spawn(async {});
             }
@@ -84,8 +84,8 @@ fn advance_handovers(broker: &Broker, handovers: &mut [Handover], barriers: &Bar
                 .partitions
                 .all()
                 .iter()
-                .filter(|it| it.lies_in(directory))
-                .for_each(|it| it.tell_changed());
+                .filter(|partition| partition.lies_in(directory))
+                .for_each(|partition| partition.tell_changed());
         }
     }
 }

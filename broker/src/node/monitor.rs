@@ -41,20 +41,20 @@ pub(super) async fn follow_metadata(broker: Arc<Broker>) {
 pub(super) async fn follow_placements(broker: Arc<Broker>) {
     let mut applied = broker.in_effect.offsets();
     let mut channel = broker.channel.clone();
-    let mut steps = Assigner::default();
+    let mut assigner = Assigner::default();
     let epoch = broker.lifecycle.epoch();
 
     let follow = async {
         loop {
             applied.mark_unchanged();
             if let Some(request) =
-                steps.turn(&broker.partitions, &broker.image(), epoch.load(Ordering::Acquire))
+                assigner.turn(&broker.partitions, &broker.image(), epoch.load(Ordering::Acquire))
             {
-                let answer = channel.call(move |_| request).await;
-                steps.answered(answer, clock::monotonic());
+                let response = channel.call(move |_| request).await;
+                assigner.answered(response, clock::monotonic());
             }
 
-            if let Some(deadline) = steps.next_deadline() {
+            if let Some(deadline) = assigner.next_deadline() {
                 channel.pause(timer::left_until(deadline)).await;
             } else {
                 tokio::select! {
@@ -108,7 +108,7 @@ pub(super) async fn watch_health(broker: Arc<Broker>, failures: Arc<Notify>) {
             return;
         }
 
-        let lost = directories.iter().filter(|directory| directory.is_offline());
-        broker.lifecycle.lose_directories(lost.map(|directory| directory.id()));
+        let failed = directories.iter().filter(|directory| directory.is_offline());
+        broker.lifecycle.lose_directories(failed.map(|directory| directory.id()));
     }
 }

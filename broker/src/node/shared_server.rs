@@ -167,7 +167,10 @@ async fn follow_files(node: Weak<NodeContext>) {
     loop {
         tokio::time::sleep(RELOAD).await;
         let Some(node) = node.upgrade().filter(|node| node.access.has_files()) else { return };
-        if tokio::task::spawn_blocking(move || node.access.reload()).await.is_err_and(|it| it.is_panic()) {
+        if tokio::task::spawn_blocking(move || node.access.reload())
+            .await
+            .is_err_and(|error| error.is_panic())
+        {
             error!(
                 "internal error: reloading certificates and security files panicked, so changes to them \
                  may not be in effect; retrying. Please report this bug"
@@ -248,13 +251,13 @@ async fn check_hosts(config: &Config) -> Result<(), StartError> {
 
 /// Locks the log directories, formats empty ones if configured, and reads the node's identity.
 fn prepare(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartError> {
-    let found = Directories::open(config, &**disk, clock::now())?;
+    let locked_dirs = Directories::open(config, &**disk, clock::now())?;
     let failures = Arc::new(Notify::new());
-    let paths: Vec<_> = found.all.iter().map(|entry| entry.path.clone()).collect();
+    let paths: Vec<_> = locked_dirs.all.iter().map(|entry| entry.path.clone()).collect();
     let file_systems = FileSystem::below(disk, &paths, config.log.disk_reserve_bytes);
     file_systems.iter().for_each(|file_system| file_system.look_at_start());
 
-    let readable = found.all.iter().zip(&file_systems);
+    let readable = locked_dirs.all.iter().zip(&file_systems);
     let for_data = readable.filter(|(entry, _)| config.log_dirs.contains(&entry.path));
     let mut directories: Vec<_> = for_data
         .map(|(entry, file_system)| {
@@ -264,7 +267,7 @@ fn prepare(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartEr
         })
         .collect();
 
-    for (path, reason) in &found.failed {
+    for (path, reason) in &locked_dirs.failed {
         error!(directory = %path.display(), %reason, "log directory is unusable; continuing with the \
             remaining directories (see docs/operations/disks.md#recover-from-a-failed-disk)");
         let file_system = FileSystem::new(Arc::clone(disk), path, Some(0));
@@ -277,12 +280,12 @@ fn prepare(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartEr
     }
 
     let identity = ControllerIdentity {
-        cluster_id: found.cluster_id.clone(),
-        directory_id: found.metadata_id,
+        cluster_id: locked_dirs.cluster_id.clone(),
+        directory_id: locked_dirs.metadata_id,
         incarnation_id: random_uuid()?,
     };
 
-    let metadata_index = found.all.iter().position(|entry| entry.id == found.metadata_id);
+    let metadata_index = locked_dirs.all.iter().position(|entry| entry.id == locked_dirs.metadata_id);
     let metadata = metadata_index.and_then(|at| file_systems.get(at)).cloned();
     let metadata =
         metadata.unwrap_or_else(|| FileSystem::new(Arc::clone(disk), &config.metadata_log_dir, None));
@@ -294,5 +297,5 @@ fn prepare(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartEr
         }
     }
 
-    Ok(NodeStorage { found, identity, directories, file_systems: distinct, failures, metadata })
+    Ok(NodeStorage { found: locked_dirs, identity, directories, file_systems: distinct, failures, metadata })
 }

@@ -134,10 +134,10 @@ async fn begin(config: Config, disk: Arc<dyn Disk>, loggers: Arc<Loggers>) -> Re
         drop(controller.stop().await);
     }
 
-    let (node, refusal) = started?;
-    let Some(refusal) = refusal else { return Ok(node) };
+    let (node, restore_error) = started?;
+    let Some(restore_error) = restore_error else { return Ok(node) };
     node.stop().await;
-    Err(StartError::Restore(refusal))
+    Err(StartError::Restore(restore_error))
 }
 
 /// Starts the broker once the quorum is open. If a restore fails, returns the error along with the node,
@@ -147,32 +147,33 @@ async fn serve(
     listeners: Vec<Reserved>,
     (tiering, backup): (Option<TieringRuntime>, BackupSetup),
 ) -> Result<(Node, Option<BackupError>), StartError> {
-    let began = Instant::now();
+    let started_at = Instant::now();
     let SharedServer { storage, settings, disk, context, control, server, http, admin } = shared;
     let config = &settings.config;
     let controller = context.controller.clone();
-    let NodeStorage { mut found, identity, directories, file_systems, failures, .. } = storage;
+    let NodeStorage { found: mut locked_dirs, identity, directories, file_systems, failures, .. } = storage;
 
-    let addresses = listeners.iter().filter_map(|it| Some((it.name().clone(), it.local_addr().ok()?)));
+    let addresses =
+        listeners.iter().filter_map(|socket| Some((socket.name().clone(), socket.local_addr().ok()?)));
     let addresses = addresses.chain(server.addresses().iter().cloned()).collect();
     let http_address = http.as_ref().and_then(|listener| listener.local_addr().ok());
     let admin_address = admin.as_ref().and_then(|listener| listener.local_addr().ok());
 
-    let questions = admin::Questions::new(Arc::clone(&context), directories.clone());
+    let admin_service = admin::Questions::new(Arc::clone(&context), directories.clone());
     let tasks = TaskTracker::new();
     let stopping = CancellationToken::new();
-    let begun = Arc::default();
+    let shared_admin = Arc::default();
     // Stops the tasks if the start fails below.
-    let failing = stopping.clone().drop_guard();
+    let cancel_on_error = stopping.clone().drop_guard();
     if let Some(http) = http {
-        tasks.spawn_on(admin::serve(http, Arc::clone(&begun), stopping.clone()), control.acceptor());
+        tasks.spawn_on(admin::serve(http, Arc::clone(&shared_admin), stopping.clone()), control.acceptor());
     }
     if let Some(admin) = admin {
-        tasks.spawn_on(questions.clone().serve(admin, stopping.clone()), &control.handle());
+        tasks.spawn_on(admin_service.clone().serve(admin, stopping.clone()), &control.handle());
     }
 
     // Write to the directories only now, so that they stay untouched if their metadata is rejected.
-    found.complete(&*disk)?;
+    locked_dirs.complete(&*disk)?;
     let registration = registration(&context.access.config(), &identity, &directories, &listeners)?;
     let request = registration.request(identity.cluster_id.clone());
 
@@ -201,7 +202,7 @@ async fn serve(
         server,
         control,
         _tiering: tiering.map(Box::new),
-        _directories: found,
+        _directories: locked_dirs,
         tasks,
         connections: TaskTracker::new(),
         failed: CancellationToken::new(),
@@ -211,8 +212,8 @@ async fn serve(
     };
 
     // From here on the probes report the broker.
-    drop(begun.set(admin::Admin::of_broker(&node.broker)));
-    questions.tell_of(&node.broker);
+    drop(shared_admin.set(admin::Admin::of_broker(&node.broker)));
+    admin_service.tell_of(&node.broker);
     node.spawn_background(failures, file_systems);
     node.spawn_members(settings);
     node.broker.catch_up().await;
@@ -224,7 +225,7 @@ async fn serve(
     node.broker.catch_up().await;
 
     if let Err(error) = node.broker.backup.restore_cluster().await {
-        failing.disarm();
+        cancel_on_error.disarm();
         return Ok((node, Some(error)));
     }
     node.broker.catch_up().await;
@@ -233,9 +234,9 @@ async fn serve(
     node.broker.backup.coordinate();
     node.broker.cleaner.start()?;
     node.broker.ready.store(true, Ordering::Release);
-    failing.disarm();
+    cancel_on_error.disarm();
 
-    info!(node = node.broker.node_id, cluster = %node.broker.cluster_id, took = ?began.elapsed(), "broker started");
+    info!(node = node.broker.node_id, cluster = %node.broker.cluster_id, took = ?started_at.elapsed(), "broker started");
     Ok((node, None))
 }
 
@@ -288,7 +289,7 @@ fn registration(
         incarnation_id: identity.incarnation_id,
         endpoints,
         rack: config.rack.as_deref().map(Str::from),
-        log_dirs: directories.iter().filter(|one| !one.is_offline()).map(|one| one.id()).collect(),
+        log_dirs: directories.iter().filter(|dir| !dir.is_offline()).map(|dir| dir.id()).collect(),
         previous_epoch: previous_epoch(directories)?,
     })
 }
@@ -298,11 +299,11 @@ fn registration(
 fn previous_epoch(directories: &[Arc<LogDirectory>]) -> Result<i64, LogError> {
     let mut epochs = Vec::new();
     for directory in directories {
-        let mark = match directory.is_offline() {
+        let marker = match directory.is_offline() {
             true => None,
             false => CleanShutdown::read(&**directory.disk(), directory.path())?,
         };
-        epochs.push(mark.map_or(-1, |mark| mark.broker_epoch));
+        epochs.push(marker.map_or(-1, |marker| marker.broker_epoch));
     }
 
     epochs.dedup();

@@ -24,7 +24,7 @@ impl Node {
     }
 
     async fn leave_and_close(self) {
-        let began = Instant::now();
+        let started_at = Instant::now();
         info!("broker stopping");
         if self.broker.ready.swap(false, Ordering::AcqRel) {
             // Do this first, because a restore point can only be completed while all partitions have a
@@ -40,8 +40,8 @@ impl Node {
         // Once that metadata is applied, this broker leads no partitions. That completes the requests waiting
         // for replication, so that they do not keep their connections open.
         let id = self.broker.node_id;
-        let left = self.broker.until(|image| image.active_broker(id).is_none());
-        if tokio::time::timeout(TOLD, left).await.is_err() {
+        let inactive = self.broker.until(|image| image.active_broker(id).is_none());
+        if tokio::time::timeout(TOLD, inactive).await.is_err() {
             warn!(
                 "timed out waiting for the cluster metadata to reflect this broker's shutdown; \
                  shutting down anyway"
@@ -90,6 +90,6 @@ impl Node {
             warn!(%error, "the controller did not shut down cleanly; shutting down anyway");
         }
         self.server.stop().await;
-        info!(took = ?began.elapsed(), "broker stopped");
+        info!(took = ?started_at.elapsed(), "broker stopped");
     }
 }

@@ -71,13 +71,13 @@ impl Addresses {
 
         let rate = self.rates.of(address, |rate| rate.is_silent(window, now));
         rate.record(1.0, window, now);
-        let pause = rate.throttle(limit, window, now);
-        if pause.is_zero() {
+        let delay = rate.throttle(limit, window, now);
+        if delay.is_zero() {
             return None;
         }
 
         rate.take_back(1.0);
-        Some(pause.min(window.sample))
+        Some(delay.min(window.sample))
     }
 }
 
@@ -90,30 +90,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_has_its_own_limit_or_that_of_all() {
+    fn an_address_uses_its_own_limit_or_the_default() {
         let window = Window { sample: Duration::from_secs(1), samples: 11 };
         let now = Instant::now();
         let mut image = SecurityImage::default();
         let mut addresses = Addresses::default();
-        let here: IpAddr = [127, 0, 0, 1].into();
-        let there: IpAddr = [10, 0, 0, 1].into();
+        let local: IpAddr = [127, 0, 0, 1].into();
+        let remote: IpAddr = [10, 0, 0, 1].into();
 
         addresses.limit(Limits::of(&image));
-        assert_eq!(addresses.connect(here, window, now), None, "no limit");
+        assert_eq!(addresses.connect(local, window, now), None, "no limit");
 
         for (name, rate) in [(Some("127.0.0.1"), 0.2), (None, 0.1)] {
             let entity = vec![(Str::from("ip"), name.map(Str::from))];
             image.quotas.insert(entity, BTreeMap::from([(Str::from("connection_creation_rate"), rate)]));
         }
         addresses.limit(Limits::of(&image));
-        let mut served =
+        let mut accepted =
             |address| (0..9).filter(|_| addresses.connect(address, window, now).is_none()).count();
-        assert_eq!((served(here), served(there)), (2, 1));
+        assert_eq!((accepted(local), accepted(remote)), (2, 1));
 
         let mapped = IpAddr::V6(std::net::Ipv4Addr::LOCALHOST.to_ipv6_mapped());
         assert_eq!(addresses.connect(mapped, window, now), Some(Duration::from_secs(1)), "the same address");
 
         let later = now + Duration::from_secs(11);
-        assert_eq!(addresses.connect(here, window, later), None, "refused ones do not count");
+        assert_eq!(addresses.connect(local, window, later), None, "rejected connections do not count");
     }
 }

@@ -40,9 +40,11 @@ impl MemoryStore {
         if extent.is_empty() {
             return Ok(Bytes::new());
         }
+
         let failed = |kind, cause: &str| failure(kind, format!("failed to read {key}: {cause}"));
         let objects = self.objects.lock();
         let data = objects.get(key).ok_or_else(|| failed(StoreErrorKind::NotFound, "no such object"))?;
+
         let (start, length) = extent.locate(data.len() as u64).map_err(|it| failed(it.kind, &it.message))?;
         let start = usize::try_from(start).expect("the position is within the data");
         Ok(data.slice(start..start + length))
@@ -64,6 +66,7 @@ impl Store for MemoryStore {
             if objects.contains_key(key) {
                 return Err(failure(StoreErrorKind::AlreadyExists, format!("{key} already exists")));
             }
+
             objects.insert(key.to_owned(), data);
             self.record_time(key);
             Ok(())

@@ -150,6 +150,7 @@ impl BlockCache {
         if parts.iter().any(|(key, _)| state.by_key.contains_key(key)) {
             return false;
         }
+
         if state.ahead_bytes + parts.iter().map(|it| it.1).sum::<usize>() <= self.read_ahead_budget() {
             let whole = download.shared();
             let mut start = 0;
@@ -163,6 +164,7 @@ impl BlockCache {
                 start += bytes;
             }
         }
+
         true
     }
 
@@ -207,6 +209,7 @@ impl Entries {
         {
             self.remove(&oldest);
         }
+
         self.clock += 1;
         entry.used_at = self.clock;
         self.bytes += entry.bytes;

@@ -82,6 +82,7 @@ impl<'a> BatchCursor<'a> {
         let raw = self.bytes(position, size).await?;
         let batch = Batch::parse(&raw).and_then(|batch| batch.verify_crc().map(|()| batch));
         let batch = batch.map_err(|error| self.corrupt(position, error))?;
+
         let first = Offset(batch.header.base_offset);
         let next = first.plus(batch.header.last_offset_delta.into()).plus(1);
         let mut limit = self.segment.offsets.end;
@@ -92,6 +93,7 @@ impl<'a> BatchCursor<'a> {
         if first < self.next_offset || next <= first || next > limit {
             return Err(self.corrupt(position, format!("the base offset {first} is out of order")));
         }
+
         // Nor does it cover the leader epoch.
         let epoch = self.segment.epochs.iter().rfind(|it| it.start < next).map(|it| it.epoch.0);
         if epoch.is_some_and(|epoch| epoch != batch.header.partition_leader_epoch) {
@@ -99,6 +101,7 @@ impl<'a> BatchCursor<'a> {
                 self.corrupt(position, "the batch's leader epoch differs from the segment's metadata")
             );
         }
+
         (self.position, self.next_offset) = (end, next);
         Ok(batch)
     }

@@ -29,12 +29,14 @@ impl SegmentKeys {
         let RemoteSegment { topic, partition: PartitionId { topic_id, partition }, id, offsets, .. } =
             segment;
         let path = format!("{topic}-{topic_id}/{partition}/{:020}-{id}", offsets.start.0);
+
         let custom = |tag| {
             custom_field(segment.custom_metadata.clone().unwrap_or_default(), tag)
                 .map_err(|error| TieringError::unreadable(&path, format!("unknown custom metadata: {error}")))
         };
         let own_prefix = custom(PREFIX_TAG)?;
         let own_path = custom(PATH_TAG)?;
+
         let stem = [own_prefix.as_deref().unwrap_or(prefix), own_path.as_deref().unwrap_or(&path)].concat();
         let [log, indexes, manifest] = ["log", "indexes", "rsm-manifest"].map(|it| format!("{stem}.{it}"));
         Ok(Self { log, indexes, manifest })

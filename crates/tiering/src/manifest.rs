@@ -95,6 +95,7 @@ impl Manifest {
         else {
             return Err("only manifests of version 1 are supported, and Iceberg segments are not".into());
         };
+
         let IndexRanges { offset, timestamp, producer_snapshot, leader_epoch, transaction } = indexes;
         if [offset, timestamp, producer_snapshot, leader_epoch]
             .iter()
@@ -103,10 +104,12 @@ impl Manifest {
         {
             return Err(format!("an index is larger than {LARGEST_PART} bytes"));
         }
+
         let size = chunks.original_file_size;
         if !document.compression {
             return Ok(Self { size, block_size: BLOCK, compressed_ends: None, indexes });
         }
+
         let ends = chunk_ends(&chunks).ok_or("the index of the compressed chunks is invalid")?;
         Ok(Self { size, block_size: chunks.original_chunk_size, compressed_ends: Some(ends), indexes })
     }
@@ -130,6 +133,7 @@ fn chunk_ends(chunks: &ChunkIndex) -> Option<Vec<u64>> {
     let packed =
         base64::engine::general_purpose::STANDARD.decode(chunks.transformed_chunks.as_ref()?).ok()?;
     let mut raw = decompress_bounded(Compression::Zstd, &packed.into(), LARGEST_MANIFEST).ok()?;
+
     let count = raw.try_get_uint(4).ok()?;
     let mut sizes = Vec::new();
     if count > 1 {
@@ -140,6 +144,7 @@ fn chunk_ends(chunks: &ChunkIndex) -> Option<Vec<u64>> {
         }
     }
     sizes.push(raw.try_get_uint(4).ok()?);
+
     let is_valid =
         sizes.iter().chain([&chunks.original_chunk_size]).all(|it| (1..=LARGEST_PART).contains(it))
             && chunks.original_file_size.div_ceil(chunks.original_chunk_size) == count;
@@ -165,6 +170,7 @@ pub(crate) fn render(segment: &RemoteSegment, indexes: SegmentIndexes) -> (Bytes
         leader_epoch: add(indexes.epochs),
         transaction: Some(add(indexes.transactions)).filter(|it| it.size > 0),
     };
+
     let manifest = json!({
         "version": "1",
         "chunkIndex": {

@@ -90,6 +90,7 @@ pub fn encode_start(segment: &RemoteSegment) -> Result<Bytes, MetadataError> {
         offset: it.start.0,
         ..Default::default()
     };
+
     let record = RemoteLogSegmentMetadataRecord {
         remote_log_segment_id: added::RemoteLogSegmentIdEntry {
             topic_id_partition,
@@ -107,6 +108,7 @@ pub fn encode_start(segment: &RemoteSegment) -> Result<Bytes, MetadataError> {
         txn_index_empty: !segment.has_aborts,
         ..Default::default()
     };
+
     // Brokers would skip an invalid record.
     segment_of(&record)?;
     Ok(encode_framed(&record, 0)?)
@@ -125,6 +127,7 @@ pub fn encode_change(
     let name = segment.topic.clone();
     let PartitionId { topic_id: id, partition } = segment.partition;
     let topic_id_partition = updated::TopicIdPartitionEntry { name, id, partition, ..Default::default() };
+
     let record = RemoteLogSegmentMetadataUpdateRecord {
         remote_log_segment_id: updated::RemoteLogSegmentIdEntry {
             topic_id_partition,
@@ -159,6 +162,7 @@ fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Result<RemoteSegment, 
     let mut epochs: Vec<_> =
         entries.map(|it| EpochStart { epoch: it.leader_epoch.into(), start: it.offset.into() }).collect();
     epochs.sort_by_key(|it| it.epoch);
+
     let checks = [
         (
             record.start_offset >= 0 && (record.start_offset..i64::MAX).contains(&record.end_offset),
@@ -171,6 +175,7 @@ fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Result<RemoteSegment, 
     if let Some((_, field)) = checks.iter().find(|(is_valid, _)| !is_valid) {
         return Err(MetadataError::Invalid(field));
     }
+
     Ok(RemoteSegment {
         topic: Str::from(of.name.to_string()),
         partition: PartitionId { topic_id: of.id, partition: of.partition },

@@ -69,6 +69,7 @@ impl LeaderView {
         let (Some(oldest), Some(tiering)) = (self.backlog().first(), self.config.tiering) else {
             return NextUpload::Nothing;
         };
+
         let age = self.now.0.saturating_sub(oldest.max_timestamp.0);
         let newer: u64 = self.pending.iter().skip(1).map(|it| it.size).sum();
         let is_old = tiering.copy_lag_ms >= 0 && !(0..tiering.copy_lag_ms).contains(&age);

@@ -72,6 +72,7 @@ impl RemoteReader<'_> {
             let end = end.min(request.offsets.end);
             let read = self.read_segment(segment, end, request, &mut found).await;
             let read = self.checked(segment, read);
+
             // The intact batches before an error are served.
             if found.batches.is_empty() {
                 read?;
@@ -80,6 +81,7 @@ impl RemoteReader<'_> {
                 self.read_past_empty_batches(request, &mut found).await;
             }
         }
+
         Ok(found)
     }
 
@@ -196,6 +198,7 @@ impl RemoteReader<'_> {
                 cursor.source.count_used(size);
             }
         }
+
         Ok(())
     }
 
@@ -203,6 +206,7 @@ impl RemoteReader<'_> {
         let mut range = position..position + bytes as u64;
         for _ in 0..MAX_SEGMENTS_AHEAD {
             self.store.read_ahead(segment, range.clone(), bytes >= MAX_READ_AHEAD / 2);
+
             let end = segment.offsets.end;
             range = 0..range.end.saturating_sub(segment.size);
             let goes_on = !range.is_empty() && end < self.lineage.local_start;
@@ -235,6 +239,7 @@ impl RemoteReader<'_> {
             }
             from = end;
         }
+
         Ok(ControlFlow::Continue(from))
     }
 
@@ -278,6 +283,7 @@ impl RemoteReader<'_> {
             }
             from = end;
         }
+
         Ok(None)
     }
 
@@ -291,6 +297,7 @@ impl RemoteReader<'_> {
         let index = self.store.get(&open, Part::TimeIndex).await?;
         let near = segment_bytes::offset_before_time(&index, segment.offsets.start, at).max(from);
         let mut cursor = BatchCursor::seek(self.store, &open, near, DownloadUnit::Block).await?;
+
         while let Some(size) = cursor.next_size().await? {
             let position = cursor.position;
             let batch = cursor.take(size).await?;
@@ -301,6 +308,7 @@ impl RemoteReader<'_> {
                 }
             }
         }
+
         Ok(None)
     }
 

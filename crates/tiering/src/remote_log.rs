@@ -48,6 +48,7 @@ impl RemoteLog {
     fn change(&mut self, change: StateChange) {
         let Some(key) = self.starts.get(&change.id).map(|start| (*start, change.id)) else { return };
         let Some(segment) = self.segments.get_mut(&key).filter(|it| it.state < change.state) else { return };
+
         if change.state != SegmentState::DeleteFinished {
             let segment = Arc::make_mut(segment);
             (segment.state, segment.changed) = (change.state, change.at);
@@ -200,6 +201,7 @@ impl RemoteLog {
             found.push(before);
             first = before;
         }
+
         found.reverse();
         found
     }

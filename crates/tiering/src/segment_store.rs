@@ -116,6 +116,7 @@ impl SegmentStore {
         let [producers, epochs] = [indexes.producer_snapshot, indexes.leader_epoch]
             .map(|it| self.store.get_range(&keys.indexes, it.range()));
         let (producers, epochs) = try_join(producers, epochs).await?;
+
         let epochs = segment_bytes::leader_epochs(&epochs).unwrap_or_default();
         let last = segment.offsets.end.plus(-1);
         let last_epoch = epochs.iter().rfind(|it| it.start <= last).map(|it| it.epoch);
@@ -124,6 +125,7 @@ impl SegmentStore {
             let reason = "the producer snapshot or the leader epoch checkpoint is damaged";
             return Err(TieringError::unreadable(&keys.indexes, reason));
         }
+
         Ok(RemotePrefix { offsets: start..segment.offsets.end, epochs, producers })
     }
 
@@ -153,11 +155,13 @@ impl SegmentStore {
         let start = |part, (bytes, download)| {
             self.cache.read_ahead((segment.id, part), bytes, download);
         };
+
         let Ok(keys) = SegmentKeys::of(&self.prefix, segment) else { return };
         let Some(raw) = self.cache.peek(&(segment.id, Part::Manifest)) else {
             return start(Part::Manifest, (MANIFEST_BYTES, self.manifest(&keys)));
         };
         let Ok(open) = OpenSegment::new(segment, keys, &raw) else { return };
+
         let Manifest { size, block_size, .. } = open.manifest;
         let joins = is_long && open.manifest.compressed_block(0).is_none();
         let mut index = range.start / block_size;
@@ -177,6 +181,7 @@ impl SegmentStore {
         let last = first + BLOCKS_PER_REQUEST - 1;
         let part = |index| ((segment.id, Part::Block(index)), manifest.block(index).count());
         let parts: Vec<_> = (first..=last).map(part).filter(|(_, bytes)| *bytes > 0).collect();
+
         let range = manifest.block(first).start..manifest.block(last).end;
         let store = Arc::clone(&self.store);
         let key = segment.keys.log.clone();
@@ -206,6 +211,7 @@ impl SegmentStore {
             }
             Part::Block(index) => (&keys.log, manifest.block(index), manifest.compressed_block(index)),
         };
+
         let store = Arc::clone(&self.store);
         let key = key.clone();
         let bytes = usize::try_from(range.end - range.start).unwrap_or(0);
@@ -214,6 +220,7 @@ impl SegmentStore {
             if part == Part::OffsetIndex {
                 return Ok(segment_bytes::thin_offset_index(&raw, INDEX_SPACING).into());
             }
+
             let codec = if compressed.is_some() { Compression::Zstd } else { Compression::None };
             let content = decompress_bounded(codec, &raw, bytes).ok().filter(|it| it.len() == bytes);
             content.ok_or_else(|| TieringError::unreadable(&key, "a compressed chunk is damaged"))

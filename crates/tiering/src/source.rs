@@ -99,6 +99,7 @@ impl<'a> SegmentSource<'a> {
             }
             joined.extend_from_slice(&part);
         }
+
         Ok(joined.into())
     }
 

@@ -90,12 +90,14 @@ impl StoreConfig {
         let backend = Backend::parse(&mut properties)?;
         let prefix = properties.take("key.prefix").unwrap_or_default();
         key::check_prefix(&prefix).map_err(|_| invalid("key.prefix", key::RULE))?;
+
         let attempt =
             properties.millis("storage.attempt.timeout.ms", "storage.s3.api.call.attempt.timeout")?;
         let operation = properties.millis("storage.operation.timeout.ms", "storage.s3.api.call.timeout")?;
         let attempt = attempt.unwrap_or(Duration::from_secs(20));
         let operation = operation.unwrap_or(attempt.max(Duration::from_secs(60)));
         let timeouts = Timeouts { attempt, operation, backoff: Duration::from_millis(200) };
+
         let upload_budget_bytes = upload_budget(&mut properties, memory_bytes)?;
         Ok(Self { prefix, warnings: unsupported::check(properties)?, upload_budget_bytes, backend, timeouts })
     }
@@ -129,6 +131,7 @@ impl Backend {
             }
             _ => return Err(invalid(BACKEND, "must be s3, gcs, azure, directory, or Aiven's class for one")),
         };
+
         let ca_file = properties.take(CA_FILE).map(PathBuf::from);
         if ca_file.is_some() && !cloud.uses_tls() {
             return Err(invalid(CA_FILE, "has no effect without TLS; use an https:// endpoint"));

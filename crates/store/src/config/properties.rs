@@ -98,6 +98,7 @@ pub(super) fn parse_url(key: &str, text: &str) -> Result<String, StoreConfigErro
         };
         Some(format!("{scheme}://{}{port}{}", host.to_ascii_lowercase(), uri.path().trim_end_matches('/')))
     };
+
     normalized()
         .ok_or_else(|| invalid(key, "needs an http:// or https:// URL without credentials or a query"))
 }

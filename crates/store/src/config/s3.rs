@@ -43,16 +43,19 @@ pub(super) fn parse(properties: &mut Properties) -> Result<CloudConfig, StoreCon
     let custom = properties.url("storage.s3.endpoint.url")?;
     let default_region = custom.is_some().then(|| "us-east-1".to_owned());
     let region = properties.name(REGION)?.or(default_region).ok_or_else(|| required(REGION))?;
+
     // Amazon's wildcard certificate covers one DNS label.
     let is_label = !bucket.contains(|it: char| it == '.' || it == '_' || it.is_ascii_uppercase());
     let endpoint = custom.clone().unwrap_or_else(|| aws_endpoint("s3", &region));
     let path_style = properties.flag(PATH_STYLE)?.unwrap_or(custom.is_some() || !is_label);
     let path_style = path_style || is_ip_address(&endpoint);
     let endpoint = if path_style { endpoint } else { endpoint.replacen("://", &format!("://{bucket}."), 1) };
+
     let storage_class = properties.name(STORAGE_CLASS)?;
     if matches!(storage_class.as_deref(), Some("GLACIER" | "DEEP_ARCHIVE")) {
         return Err(invalid(STORAGE_CLASS, "is an archive class, which brokers cannot read; use GLACIER_IR"));
     }
+
     let checksum = properties.flag("storage.aws.checksum.check.enabled")?.unwrap_or(false);
     let s3 = S3Config {
         region,
@@ -101,6 +104,7 @@ fn credentials(properties: &mut Properties) -> Result<S3Credentials, StoreConfig
         (None, _) => return Err(required(KEY_ID)),
         (_, None) => return Err(required(SECRET_KEY)),
     };
+
     let provider = match properties.take(PROVIDER).as_deref() {
         None => None,
         Some("software.amazon.awssdk.auth.credentials.WebIdentityTokenFileCredentialsProvider") => {
@@ -111,6 +115,7 @@ fn credentials(properties: &mut Properties) -> Result<S3Credentials, StoreConfig
             return Err(invalid(PROVIDER, format!("names a class that is not supported; {fix}")));
         }
     };
+
     let file = properties.file(CREDENTIALS_FILE).map(S3Credentials::PropertiesFile);
     let identity = WorkloadIdentity::parse(properties)?.or(provider).map(S3Credentials::Identity);
     one_source([keys, file, identity], &format!("{KEY_ID}[.file], {CREDENTIALS_FILE}"))

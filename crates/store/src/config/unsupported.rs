@@ -41,6 +41,7 @@ pub(super) fn check(mut properties: Properties) -> Result<Vec<String>, StoreConf
     if properties.take("segment.format").is_some_and(|it| !it.eq_ignore_ascii_case("kafka")) {
         return Err(invalid("segment.format", "must be kafka; Iceberg is not supported"));
     }
+
     let mut warnings = Vec::new();
     let mut warn = |key: &str, problem: &str| warnings.push(invalid(key, problem).to_string());
     if properties.flag("compression.enabled")? == Some(true) {
@@ -57,6 +58,7 @@ pub(super) fn check(mut properties: Properties) -> Result<Vec<String>, StoreConf
             warn(key, "is ignored: it is unknown or does not apply to this store");
         }
     }
+
     Ok(warnings)
 }
 

@@ -49,17 +49,20 @@ impl Root {
     ) -> Result<(), StoreError> {
         let (parent, name) = split(key)?;
         self.check()?;
+
         let staging = parent.join(STAGING);
         let (staged, mut file) = self.stage(&staging, name).map_err(io_failure)?;
         let written = fill(&mut file).and_then(|()| file.sync_all().map_err(io_failure));
         drop_from_page_cache(&file, 0, None);
         // NFS keeps a placeholder for a file that is removed while it is open.
         drop(file);
+
         let published = written.and_then(|()| publish(&staged, &self.0.join(key), existing));
         // If this fails, deleting the key removes the file.
         let _ = fs::remove_file(&staged);
         self.prune(&staging);
         published?;
+
         // Another writer may have created an ancestor and not synced it yet.
         parent.ancestors().try_for_each(|directory| self.sync(directory)).map_err(io_failure)
     }
@@ -72,12 +75,14 @@ impl Root {
         if metadata.is_dir() {
             return Err(missing());
         }
+
         let (start, length) = extent.locate(metadata.len())?;
         let mut data = Vec::with_capacity(length);
         file.seek(SeekFrom::Start(start)).map_err(io_failure)?;
         if (&file).take(length as u64).read_to_end(&mut data).map_err(io_failure)? < length {
             return Err(failure(StoreErrorKind::Corrupt, "the file was truncated during the read"));
         }
+
         drop_from_page_cache(&file, start, NonZeroU64::new(length as u64));
         Ok(data.into())
     }
@@ -142,6 +147,7 @@ impl Root {
                 None => {}
             }
         }
+
         Ok(subdirectories)
     }
 

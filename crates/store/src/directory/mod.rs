@@ -65,6 +65,7 @@ impl DirectoryStore {
             })
             .await
         };
+
         limits::within(timeout, operation).await.map_err(|it| describe(&it, verb, &self.location, key))
     }
 
@@ -104,6 +105,7 @@ impl Store for DirectoryStore {
                     })
                 })
             };
+
             self.run("upload", key, &self.writes, self.timeouts.upload(size), copy).await
         })
     }

@@ -83,9 +83,11 @@ fn exactly_one_source_of_credentials_is_required() {
     for (backend, credentials) in [(S3, S3_KEYS), (GCS, GCS_TOKEN), (AZURE, AZURE_SAS)] {
         assert_rejected(parse(&[backend, LOOPBACK]), "no credentials");
         assert_rejected(parse(&[backend, LOOPBACK, credentials, identity, issuer]), "several sources");
+
         let config = parse(&[backend, LOOPBACK, credentials]).unwrap();
         assert!(!format!("{config:?} {:?}", crate::open(&config).unwrap()).contains("SECRET"));
     }
+
     assert_rejected(parse(&[GCS, "storage.gcs.credentials.default=true"]), "not supported");
     assert_rejected(parse(&[GCS, identity]), "endpoint.url is required");
 }
@@ -105,9 +107,11 @@ fn endpoints_follow_from_the_properties() {
     assert_eq!(s3("storage.s3.bucket.name=a.b"), "https://s3.eu-west-1.amazonaws.com");
     assert_eq!(s3("storage.s3.region=cn-north-1"), "https://bucket.s3.cn-north-1.amazonaws.com.cn");
     assert_eq!(s3("storage.s3.endpoint.url=HTTPS://S3.test:443/"), "https://s3.test");
+
     let hosted = |line| endpoint(&[S3, S3_KEYS, "storage.s3.path.style.access.enabled=false", line]);
     assert_eq!(hosted("storage.s3.endpoint.url=http://s3.test:9000"), "http://bucket.s3.test:9000");
     assert_eq!(hosted("storage.s3.endpoint.url=http://[::1]:9000"), "http://[::1]:9000");
+
     let azure = |text| endpoint(&[AZURE, &format!("storage.azure.connection.string={text}")]);
     assert_eq!(azure("AccountName=a;AccountKey=aw==;"), "https://a.blob.core.windows.net");
     assert_eq!(azure("AccountName=a;AccountKey=aw==;EndpointSuffix=test"), "https://a.blob.test");

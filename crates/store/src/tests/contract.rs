@@ -21,16 +21,19 @@ async fn check(store: &dyn Store, prefix: &str) {
 async fn reads(store: &dyn Store, key: &str) {
     assert_fails(store.get(key, 10).await, NotFound, key);
     assert_fails(store.get_range(key, 0..1).await, NotFound, key);
+
     store.put(key, pattern(99)).await.unwrap();
     store.put(key, DATA).await.unwrap();
     assert_eq!(store.get(key, 10).await.unwrap(), DATA);
     assert_fails(store.get(key, 9).await, Corrupt, key);
+
     for (range, expected) in [(0..10, "0123456789"), (3..5, "34"), (9..10, "9"), (0..0, ""), (10..10, "")] {
         assert_eq!(store.get_range(key, range).await.unwrap(), expected);
     }
     for range in [5..11, 10..11, 20..30, 0..1 << 50] {
         assert_fails(store.get_range(key, range).await, Corrupt, key);
     }
+
     store.put(key, Bytes::new()).await.unwrap();
     assert_fails(store.get_range(key, 0..1).await, Corrupt, key);
 }
@@ -85,6 +88,7 @@ async fn uploads(store: &dyn Store, prefix: &str) {
         store.upload(&key, source(data.clone())).await.unwrap();
         assert!(store.get(&key, size).await.unwrap() == data, "{size} bytes");
     }
+
     let key = format!("{prefix}failed/upload");
     let deleted = source_with(9 * MIB, |_| Err(io::ErrorKind::NotFound.into()));
     for source in [deleted, source_with(11, |_| Ok(DATA))] {
@@ -98,8 +102,10 @@ async fn lists_and_deletes(store: &dyn Store, prefix: &str) {
     for key in &keys {
         store.put(key, DATA).await.unwrap();
     }
+
     let directory = format!("{prefix}d/");
     assert_eq!(store.list(&directory).await.unwrap(), keys[..3]);
+
     store.delete(&[]).await.unwrap();
     store.delete(&keys[..1]).await.unwrap();
     store.delete(&keys[..2]).await.unwrap();

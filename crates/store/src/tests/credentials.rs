@@ -42,6 +42,7 @@ async fn a_part_is_signed_again_when_credentials_expire_during_an_upload() {
         path
     });
     let property = format!("storage.aws.credentials.file={}", current.display());
+
     let mock = fake_bucket::start(move |request| {
         if request.query.contains_key("partNumber") && next.exists() {
             fs::rename(&next, &current).unwrap();
@@ -51,8 +52,10 @@ async fn a_part_is_signed_again_when_credentials_expire_during_an_upload() {
     })
     .await;
     let store = mock.store(&[S3, &property]);
+
     let data = pattern(9 * MIB);
     store.upload("key", source(data.clone())).await.unwrap();
+
     assert!(store.get("key", 9 * MIB).await.unwrap() == data);
     assert!(mock.count("PUT") > 2);
     assert_eq!((mock.count("POST"), mock.count("DELETE")), (2, 0));

@@ -23,6 +23,7 @@ async fn every_operation_reports_the_cause_after_bounded_retries() {
             assert_fails(store.delete(&["key".into()]).await, kind, code);
             assert_fails(store.list("d/").await, kind, code);
         }
+
         assert_eq!(mock.requests().len(), 3 * 5 * attempts, "{code}");
     }
 }
@@ -75,10 +76,12 @@ async fn hanging_reads_are_limited_and_do_not_block_writes() {
     let hang = || Reply::new(200, "").delivered(Delivery::Never);
     let mock = fake_bucket::start(move |request| (request.method == "GET").then(hang)).await;
     let store = mock.store(&[S3, S3_KEYS]);
+
     for store in vec![store.clone(); CONCURRENT_READS + 10] {
         tokio::spawn(async move { store.get("key", 10).await });
     }
     until(|| mock.count("GET") >= CONCURRENT_READS).await;
+
     store.put("key", DATA).await.unwrap();
     assert_eq!(mock.count("GET"), CONCURRENT_READS);
 }
@@ -113,6 +116,7 @@ async fn a_bulk_delete_fails_if_one_key_remains() {
     ] {
         let body = format!("<R><Error><Key>{key}</Key><Code>{code}</Code><Message>m</Message></Error></R>");
         let mock = Mock::start(move |_| Reply::new(200, body.clone())).await;
+
         let outcome = mock.store(&[S3, S3_KEYS]).delete(&["a".into(), "b".into()]).await;
         assert_eq!(outcome.map_err(|it| it.kind), expected);
     }

@@ -22,6 +22,7 @@ impl FakeBucket {
         let key = request.path.strip_prefix("/bucket/").unwrap_or_default().to_owned();
         let has = |name| request.query.contains_key(name) || request.headers.contains_key(name);
         let exists = self.objects.contains_key(&key);
+
         match request.method.as_str() {
             "GET" if has("list-type") => return self.list(request),
             "GET" if exists => return read(&self.objects[&key], request),
@@ -50,6 +51,7 @@ impl FakeBucket {
             "DELETE" if exists => drop(self.objects.remove(&key)),
             _ => return Reply::error(404, "NoSuchKey"),
         }
+
         Reply::new(200, "")
     }
 
@@ -72,6 +74,7 @@ fn read(data: &Bytes, request: &Request) -> Reply {
     if first >= data.len() {
         return Reply::error(416, "InvalidRange");
     }
+
     let last = last.min(data.len() - 1);
     let range = format!("bytes {first}-{last}/{}", data.len());
     Reply::new(206, data.slice(first..=last)).header("content-range", range)

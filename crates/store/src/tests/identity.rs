@@ -15,10 +15,12 @@ async fn exchange(lines: &[&str], response: &'static str, exchanges: usize) -> (
         &format!("storage.workload.identity.endpoint.url={}", issuer.url),
         &format!("storage.workload.identity.token.file={}", token.path().display()),
     ]);
+
     assert_fails(store.get("key", 10).await, StoreErrorKind::AccessDenied, "responded with 404");
     for _ in 0..2 {
         store.get("key", 10).await.unwrap();
     }
+
     assert_eq!((issuer.requests().len(), bucket.requests().len()), (3 + exchanges, 2));
     (issuer.last(), bucket.last())
 }
@@ -64,13 +66,16 @@ fn injected_variables_supply_the_settings_and_nothing_else_does() {
         let is_url = name.ends_with("_URI") || name.ends_with("_HOST");
         Some(if is_url { "https://issuer.test/" } else { name }.to_owned())
     }
+
     let identity = WorkloadIdentity::default();
     let irsa = identity.aws("eu-west-1", all).unwrap();
     assert_eq!(irsa.endpoint, "https://sts.eu-west-1.amazonaws.com");
     assert_eq!(irsa.token_file, "AWS_WEB_IDENTITY_TOKEN_FILE");
+
     let pod = identity.aws("eu-west-1", |name| all(name).filter(|_| name.contains("CONTAINER"))).unwrap();
     assert_eq!((pod.endpoint.as_str(), pod.role_arn), ("https://issuer.test", None));
     assert_eq!(identity.azure(all).unwrap().endpoint, "https://issuer.test");
+
     assert!(identity.aws("eu-west-1", |_| None).unwrap_err().to_string().contains("neither IRSA"));
     assert!(identity.azure(|_| None).unwrap_err().to_string().contains("AZURE_CLIENT_ID"));
 }

@@ -75,6 +75,7 @@ impl Mock {
         let scheme = if tls.is_some() { "https" } else { "http" };
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
         let mock = Arc::new(Self { url, requests: Mutex::default(), handler: Mutex::new(handler) });
+
         let server = mock.clone();
         tokio::spawn(async move {
             for connection in 0..usize::MAX {
@@ -90,6 +91,7 @@ impl Mock {
                 });
             }
         });
+
         mock
     }
 
@@ -121,6 +123,7 @@ impl Mock {
             let request = read_request(&mut stream, connection).await?;
             let Reply { head, body, delivery } = self.handler.lock()(&request);
             self.requests.lock().push(request);
+
             if delivery != Delivery::Never {
                 let length = if delivery == Delivery::Complete { body.len() } else { body.len() / 2 };
                 stream.write_all(&[head.as_bytes(), b"\r\n", &body[..length]].concat()).await.ok()?;
@@ -140,8 +143,10 @@ async fn read_request(stream: &mut BufReader<impl AsyncRead + Unpin>, connection
     }
     let pairs = head.lines().filter_map(|line| line.split_once(": "));
     let headers: BTreeMap<_, _> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+
     let mut body = vec![0; headers.get("content-length").map_or(0, |it| it.parse().unwrap())];
     stream.read_exact(&mut body).await.ok()?;
+
     let mut words = head.split(' ');
     let method = words.next()?.to_owned();
     let target = words.next()?;

@@ -13,6 +13,7 @@ async fn bucket_with_object_lock() -> Arc<Mock> {
         if request.query.contains_key("uploads") {
             upload_has_checksums = request.headers.contains_key("x-amz-checksum-algorithm");
         }
+
         let is_valid = request.headers.contains_key("x-amz-checksum-sha256")
             && (upload_has_checksums || !request.query.contains_key("partNumber"));
         let message = "Content-MD5 OR x-amz-checksum- HTTP header is required with Object Lock parameters";

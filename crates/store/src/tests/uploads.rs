@@ -12,6 +12,7 @@ async fn a_failed_part_or_completion_aborts_the_upload() {
             fails.then(|| Reply::error(status, "AccessDenied"))
         })
         .await;
+
         let outcome = mock.store(&[S3, S3_KEYS]).upload("key", source(pattern(8 * MIB + 1))).await;
         assert_fails(outcome, StoreErrorKind::AccessDenied, "failed to upload s3://bucket/key");
         assert_eq!(mock.count("DELETE"), 1);
@@ -29,6 +30,7 @@ async fn uploads_share_one_memory_limit_and_are_aborted_when_dropped() {
         counter.fetch_add(range.len(), Ordering::SeqCst);
         Ok(pattern(range.len()))
     });
+
     let uploads = futures::future::join_all(["a", "b", "c"].map(|key| store.upload(key, counted.clone())));
     let small_write = async {
         until(|| mock.count("POST") == 3 && mock.count("PUT") >= 4).await;
@@ -38,6 +40,7 @@ async fn uploads_share_one_memory_limit_and_are_aborted_when_dropped() {
         outcomes = uploads => panic!("{outcomes:?}"),
         () = small_write => assert_eq!(loaded.load(Ordering::SeqCst), 32 * MIB),
     }
+
     until(|| mock.count("DELETE") == 3).await;
     store.upload("next", source(pattern(8 * MIB))).await.unwrap();
 }

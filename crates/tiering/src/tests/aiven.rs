@@ -22,6 +22,7 @@ fn zstd(raw: &[u8]) -> Vec<u8> {
 fn encode_sizes(chunks: &[Vec<u8>]) -> String {
     let int = |number: usize| i32::try_from(number).unwrap().to_be_bytes();
     let (last, others) = chunks.split_last().unwrap();
+
     let mut raw = int(chunks.len()).to_vec();
     if let Some(base) = others.iter().map(Vec::len).min() {
         raw.extend(int(base));
@@ -29,6 +30,7 @@ fn encode_sizes(chunks: &[Vec<u8>]) -> String {
         raw.extend(others.iter().map(|it| u8::try_from(it.len() - base).unwrap()));
     }
     raw.extend(int(last.len()));
+
     base64::engine::general_purpose::STANDARD.encode(zstd(&raw))
 }
 
@@ -46,8 +48,10 @@ fn compressed_chunks_are_read() {
         });
         set_manifest_field(&tier, "chunkIndex", index);
         set_manifest_field(&tier, "compression", true.into());
+
         tier.put(&tier.keys(0).log, vec![1; chunks.concat().len()]);
         assert!(tier.read(&log, 0, MIB).unwrap_err().to_string().contains("a compressed chunk is damaged"));
+
         tier.put(&tier.keys(0).log, chunks.concat());
         tier.assert_reads(&log, 7, &all[7..]);
         tier.assert_reads(&log, 0, &all);
@@ -66,6 +70,7 @@ fn custom_metadata_overrides_the_location_for_reads_and_deletions() {
     ];
     let all = batches(0..3, 0);
     let (original, log) = Tier::of(&all, 3);
+
     for (custom, stem) in cases {
         let mut tier = Tier::new();
         let plain = original.segment(0);
@@ -77,11 +82,14 @@ fn custom_metadata_overrides_the_location_for_reads_and_deletions() {
             &RemoteSegment { custom_metadata: Some(custom.into()), ..(*plain).clone() },
             CopyFinished,
         );
+
         tier.assert_reads(&log, 0, &all);
+
         tier.set_state(&plain, DeleteStarted);
         block_on(tier.segments.delete(&[tier.segment(0)])).unwrap();
         assert!(tier.store.memory.objects.lock().is_empty(), "{stem}");
     }
+
     let foreign =
         RemoteSegment { custom_metadata: Some("bucket-7".into()), ..(*original.segment(0)).clone() };
     assert!(SegmentKeys::of(PREFIX, &foreign).unwrap_err().to_string().contains("unknown custom metadata"));
@@ -95,9 +103,11 @@ fn unsupported_manifests_are_refused_by_name() {
         ("chunkIndex", Value::Null, "Iceberg"),
         ("compression", json!(true), "compressed chunks"),
     ];
+
     for (field, value, reason) in cases {
         let (tier, log) = Tier::of(&batches(0..1, 0), 1);
         set_manifest_field(&tier, field, value);
+
         let error = tier.read(&log, 0, MIB).unwrap_err().to_string();
         assert!(error.contains(reason) && error.contains(&tier.keys(0).manifest), "{error}");
     }

@@ -28,12 +28,14 @@ fn a_canceled_read_still_completes_its_download() {
     let all = batches(0..1, 0);
     let (tier, log) = Tier::of(&all, 1);
     let poll_once = || tier.reader(&log).records(&request(0, MIB)).now_or_never();
+
     for object in [".rsm-manifest", ".log"] {
         assert!(poll_once().is_none());
         assert_eq!(tier.store.reads(object), 0);
         tier.finish_downloads();
         assert_eq!(tier.store.reads(object), 1);
     }
+
     assert_eq!(poll_once().unwrap().unwrap().batches, all[0]);
 }
 
@@ -42,11 +44,13 @@ fn parallel_and_abandoned_readers_stay_within_the_cache_limit() {
     let (tier, log, all) = larger_than_the_cache();
     let reader = tier.reader(&log);
     let assert_bounded = || assert!(tier.segments.cached_bytes() <= Tier::CACHE_BYTES);
+
     for offset in (0..40).cycle().take(120) {
         drop(reader.records(&request(offset, MIB)).now_or_never());
         assert_bounded();
         tier.finish_downloads();
     }
+
     let read = async |(offset, batch): (i64, &Bytes)| {
         let found = reader.records(&ReadRequest { readers: 100, ..request(offset, 1) }).await;
         assert!(found.unwrap().batches == *batch, "offset {offset}");
@@ -55,6 +59,7 @@ fn parallel_and_abandoned_readers_stay_within_the_cache_limit() {
     block_on(join_all((0..).zip(&all).cycle().take(100).map(read)));
     tier.finish_downloads();
     assert!(tier.segments.cached_bytes() > Tier::CACHE_BYTES / 2);
+
     tier.clear_cache();
     assert_eq!(tier.segments.cached_bytes(), 0);
 }
@@ -67,7 +72,9 @@ fn the_read_ahead_budget_of_a_reader_that_left_is_released() {
         tier.read(&log, 2 * i64::from(segment) + 1, 1).unwrap();
         tier.store.reads(&tier.keys(usize::from(segment) + 1).log) > 0
     };
+
     assert_eq!([0, 10].map(reads_ahead_of), [true, false]);
+
     (0..2).for_each(|_| tier.segments.release_abandoned());
     assert!(reads_ahead_of(10));
 }
@@ -87,9 +94,11 @@ fn a_sequential_reader_downloads_four_blocks_per_request() {
     let mut tier = Tier::with_cache(48 * MIB);
     let mut log = replica(&all, 70);
     tier.offload(&mut log);
+
     for (offset, batch) in (0..).zip(&all) {
         assert!(tier.read(&log, offset, 1).unwrap().batches == *batch, "offset {offset}");
     }
+
     // Each segment has 36 blocks. The first four are downloaded one by one.
     assert_eq!(tier.store.reads(".log"), 4 + 8 + 9);
 }

@@ -19,9 +19,11 @@ fn any_damaged_byte_of_a_segment_gives_an_error_or_the_right_batches() {
     let all = [batches(0..6, 1), batches(6..12, 3)].concat();
     let (tier, log) = Tier::of(&all, 4);
     let key = tier.keys(1).log;
+
     for (what, damaged) in corruptions(&tier.object(&key)) {
         tier.put(&key, damaged);
         tier.clear_cache();
+
         let mut errors = 0;
         for (from, index) in (4..8).zip(4..) {
             match tier.read(&log, from, MIB) {
@@ -44,6 +46,7 @@ fn a_damaged_offset_index_does_not_change_what_is_read() {
     let all = sized(0..4, 0, 66_000);
     let (tier, log) = Tier::of(&all, 4);
     let key = tier.keys(0).indexes;
+
     // The object starts with the three entries of the offset index.
     for (what, damaged) in corruptions(&tier.object(&key)[..24]) {
         tier.put(&key, damaged);
@@ -57,11 +60,13 @@ fn a_damaged_object_is_not_kept_in_the_cache() {
     let (tier, log) = Tier::of(&[transactional(0, 7), marker(1, 7, false)], 2);
     let read = || tier.read(&log, 0, MIB).and_then(|_| tier.aborted(&log, 0..2));
     let keys = tier.keys(0);
+
     for key in [keys.manifest, keys.log, keys.indexes] {
         let intact = tier.object(&key);
         tier.put(&key, vec![0x55; intact.len()]);
         tier.clear_cache();
         assert!(matches!(read(), Err(TieringError::Unreadable { object, .. }) if object == key), "{key}");
+
         tier.put(&key, intact);
         assert_eq!(read(), Ok(vec![7]), "{key}");
     }

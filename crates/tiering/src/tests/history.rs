@@ -49,11 +49,13 @@ fn lost_epochs_are_restored_until_two_histories_would_fit() {
 fn stray_repeated_and_illegal_updates_are_ignored() {
     let segment = Tier::of(&batches(0..1, 0), 1).0.segment(0);
     let mut tier = Tier::new();
+
     // The topic has lost the record that added the segment.
     for state in [CopyFinished, DeleteStarted, DeleteFinished] {
         tier.set_state(&segment, state);
         assert_eq!(tier.remote.all().len(), 0);
     }
+
     let steps = [
         (CopyFinished, CopyFinished),
         (DeleteFinished, CopyFinished),

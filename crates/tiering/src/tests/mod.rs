@@ -74,6 +74,7 @@ fn replica(batches: &[Bytes], per_segment: usize) -> Log {
     let config = LogConfig { tiering: Some(tiering), retention_ms: -1, ..LogConfig::default() };
     let disk = Arc::new(FaultyDisk::in_memory());
     let mut log = Log::open("/data/t-0".into(), config, disk, Opening::default(), NOW).unwrap();
+
     for segment in batches.chunks(per_segment) {
         log.append_as_follower(segment.concat().into(), NOW).unwrap();
         log.roll(NOW).unwrap();
@@ -131,6 +132,7 @@ impl Tier {
             self.upload(export(log, base.0));
             bases.push(base.0);
         }
+
         log.set_uploaded_end(log.generation(), self.remote.uploaded_end(&Lineage::of(&log.view())));
         log.retain(NOW, log.end_offset()).unwrap();
         assert_eq!(log.local_start_offset(), log.end_offset());
@@ -144,6 +146,7 @@ impl Tier {
         let id = Uuid::from_bytes([self.uploads; 16]);
         let segment =
             RemoteSegment::started(partition, (1, id), &export, !indexes.transactions.is_empty(), NOW);
+
         self.apply(metadata::encode_start(&segment).unwrap());
         block_on(self.segments.upload(&segment, export, indexes)).unwrap();
         self.set_state(&segment, CopyFinished);

@@ -7,8 +7,10 @@ fn headers_and_records_can_cross_block_boundaries() {
     let all = [sized([0], 0, MIB - 100), sized([1], 0, 2 * MIB + 100), sized(2..5, 0, 400_000)].concat();
     assert!((MIB - 60..MIB).contains(&all[0].len()), "the second header crosses a boundary");
     let (tier, log) = Tier::of(&all, 5);
+
     tier.assert_reads(&log, 0, &all);
     assert_eq!(tier.store.reads(".log"), 5, "each block is downloaded once");
+
     for (offset, batch) in (0..).zip(&all) {
         tier.clear_cache();
         assert!(tier.read(&log, offset, 1).unwrap().batches == *batch, "offset {offset}");
@@ -38,10 +40,12 @@ fn reads_cross_the_gaps_of_a_formerly_compacted_log() {
         tier.upload(export);
     }
     assert!(tier.offload(&mut log).is_empty());
+
     for from in 0..22 {
         let next = offsets.partition_point(|it| *it < from);
         assert_eq!(tier.read(&log, from, 1).unwrap().batches, all[next], "from {from}");
     }
+
     let mut reader = tier.reader(&log);
     reader.lineage.local_start = Offset(20);
     let found = block_on(reader.records(&request(14, MIB))).unwrap();

@@ -18,13 +18,15 @@ pub fn deletions(view: &LeaderView) -> Vec<(i64, i64)> {
 #[test]
 fn a_new_leader_counts_nothing_twice_and_expires_nothing_that_is_not_uploaded() {
     let (tier, _) = Tier::of(&batches(0..20, 0), 10);
-    // These replicas have all records on disk, and were never told what is uploaded.
+
+    // These replicas have all records on disk, and their uploaded end offset was never set.
     for per_segment in [10, 7, 30] {
         let log = replica(&batches(0..30, 0), per_segment);
         assert_eq!(retained_start(&tier, &log, -1, size_of_records(21)), 0, "{per_segment}");
         assert_eq!(retained_start(&tier, &log, -1, 0), 20, "{per_segment}");
         assert_eq!(retained_start(&Tier::new(), &log, 0, 0), 0, "{per_segment}");
     }
+
     let log = replica(&batches(0..30, 0), 10);
     assert_eq!(tier.view(&log).total_size(), log.size());
     assert_eq!(retained_start(&tier, &log, -1, size_of_records(20)), 10);
@@ -60,9 +62,11 @@ fn overlapping_segments_count_once_and_expire_in_order() {
     let (mut tier, _) = Tier::of(&all[..20], 10);
     let mut log = replica(&all, 15);
     assert_eq!(tier.offload(&mut log), [15, 30]);
+
     // A deposed leader adds a segment within another one.
     tier.upload(export(&mut replica(&all, 3), 21));
     assert_eq!(tier.view(&log).total_size(), all.concat().len() as u64);
+
     for (kept, start, deleted) in [(36, 0, 0), (35, 10, 1), (25, 20, 2), (16, 20, 2), (15, 30, 4)] {
         assert_eq!(retained_start(&tier, &log, -1, size_of_records(kept)), start, "{kept} records");
         log.advance_start_offset(Offset(start)).unwrap();

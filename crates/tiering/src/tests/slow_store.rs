@@ -31,6 +31,7 @@ impl SlowStore {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
+
             self.completed.lock().push(key.to_owned());
             read.as_mut().poll(context).map(|read| read.inspect(|data| *self.bytes.lock() += data.len()))
         }))

@@ -13,7 +13,7 @@ pub(crate) const RULE: &str = "must not start with a slash, or contain a backsla
 
 pub(crate) fn parse(key: &str) -> Result<Path, StoreError> {
     // `Path::from` would percent-encode, `Path::parse` strips outer slashes, and Azure replaces backslashes.
-    let storable = !key.contains('\\') && key.split('/').all(|it| !it.is_empty() && it != STAGING);
+    let storable = !key.contains('\\') && key.split('/').all(|part| !part.is_empty() && part != STAGING);
     Path::parse(key).ok().filter(|_| storable).ok_or_else(|| unavailable(format!("the key {RULE}")))
 }
 

@@ -54,7 +54,7 @@ impl Limit {
     }
 
     pub(crate) async fn acquire(&self, amount: u32) -> Result<OwnedSemaphorePermit, StoreError> {
-        Arc::clone(&self.0).acquire_many_owned(amount).await.map_err(|it| unavailable(it.to_string()))
+        Arc::clone(&self.0).acquire_many_owned(amount).await.map_err(|error| unavailable(error.to_string()))
     }
 }
 
@@ -74,5 +74,5 @@ pub(crate) fn timed_out(limit: Duration) -> StoreError {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
-    tokio::task::spawn_blocking(work).await.map_err(|it| unavailable(it.to_string()))?
+    tokio::task::spawn_blocking(work).await.map_err(|error| unavailable(error.to_string()))?
 }

@@ -45,7 +45,8 @@ impl MemoryStore {
         let objects = self.objects.lock();
         let data = objects.get(key).ok_or_else(|| failed(StoreErrorKind::NotFound, "no such object"))?;
 
-        let (start, length) = extent.locate(data.len() as u64).map_err(|it| failed(it.kind, &it.message))?;
+        let (start, length) =
+            extent.locate(data.len() as u64).map_err(|error| failed(error.kind, &error.message))?;
         let start = usize::try_from(start).expect("the position is within the data");
         Ok(data.slice(start..start + length))
     }

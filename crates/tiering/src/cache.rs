@@ -84,7 +84,7 @@ impl BlockCache {
     ) -> Result<Bytes, TieringError> {
         let content = {
             let mut state = self.state.lock();
-            let usable = state.remove(&key).filter(|it| !matches!(it.content.peek(), Some(Err(_))));
+            let usable = state.remove(&key).filter(|entry| !matches!(entry.content.peek(), Some(Err(_))));
             let entry = usable.unwrap_or_else(|| self.start(key, bytes, download));
             let content = entry.content.clone();
             state.insert(key, Entry { is_ahead: false, ..entry }, self.capacity);
@@ -151,7 +151,9 @@ impl BlockCache {
             return false;
         }
 
-        if state.ahead_bytes + parts.iter().map(|it| it.1).sum::<usize>() <= self.read_ahead_budget() {
+        if state.ahead_bytes + parts.iter().map(|(_, bytes)| *bytes).sum::<usize>()
+            <= self.read_ahead_budget()
+        {
             let whole = download.shared();
             let mut start = 0;
             for &(key, bytes) in parts {

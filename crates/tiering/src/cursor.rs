@@ -95,7 +95,7 @@ impl<'a> BatchCursor<'a> {
         }
 
         // Nor does it cover the leader epoch.
-        let epoch = self.segment.epochs.iter().rfind(|it| it.start < next).map(|it| it.epoch.0);
+        let epoch = self.segment.epochs.iter().rfind(|entry| entry.start < next).map(|entry| entry.epoch.0);
         if epoch.is_some_and(|epoch| epoch != batch.header.partition_leader_epoch) {
             return Err(
                 self.corrupt(position, "the batch's leader epoch differs from the segment's metadata")

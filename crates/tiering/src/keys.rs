@@ -38,7 +38,8 @@ impl SegmentKeys {
         let own_path = custom(PATH_TAG)?;
 
         let stem = [own_prefix.as_deref().unwrap_or(prefix), own_path.as_deref().unwrap_or(&path)].concat();
-        let [log, indexes, manifest] = ["log", "indexes", "rsm-manifest"].map(|it| format!("{stem}.{it}"));
+        let [log, indexes, manifest] =
+            ["log", "indexes", "rsm-manifest"].map(|suffix| format!("{stem}.{suffix}"));
         Ok(Self { log, indexes, manifest })
     }
 }

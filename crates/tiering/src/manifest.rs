@@ -100,7 +100,7 @@ impl Manifest {
         if [offset, timestamp, producer_snapshot, leader_epoch]
             .iter()
             .chain(&transaction)
-            .any(|it| it.size > LARGEST_PART)
+            .any(|index| index.size > LARGEST_PART)
         {
             return Err(format!("an index is larger than {LARGEST_PART} bytes"));
         }
@@ -146,7 +146,7 @@ fn chunk_ends(chunks: &ChunkIndex) -> Option<Vec<u64>> {
     sizes.push(raw.try_get_uint(4).ok()?);
 
     let is_valid =
-        sizes.iter().chain([&chunks.original_chunk_size]).all(|it| (1..=LARGEST_PART).contains(it))
+        sizes.iter().chain([&chunks.original_chunk_size]).all(|size| (1..=LARGEST_PART).contains(size))
             && chunks.original_file_size.div_ceil(chunks.original_chunk_size) == count;
     let ends = sizes.iter().scan(0, |end, size| {
         *end += size;
@@ -168,7 +168,7 @@ pub(crate) fn render(segment: &RemoteSegment, indexes: SegmentIndexes) -> (Bytes
         timestamp: add(indexes.timestamps),
         producer_snapshot: add(indexes.producers),
         leader_epoch: add(indexes.epochs),
-        transaction: Some(add(indexes.transactions)).filter(|it| it.size > 0),
+        transaction: Some(add(indexes.transactions)).filter(|range| range.size > 0),
     };
 
     let manifest = json!({
@@ -188,7 +188,8 @@ pub(crate) fn render(segment: &RemoteSegment, indexes: SegmentIndexes) -> (Bytes
 }
 
 fn describe(segment: &RemoteSegment) -> serde_json::Value {
-    let epochs: BTreeMap<_, _> = segment.epochs.iter().map(|it| (it.epoch.to_string(), it.start.0)).collect();
+    let epochs: BTreeMap<_, _> =
+        segment.epochs.iter().map(|entry| (entry.epoch.to_string(), entry.start.0)).collect();
     json!({
         "remoteLogSegmentId": {
             "topicIdPartition": {

@@ -85,9 +85,9 @@ pub fn encode_start(segment: &RemoteSegment) -> Result<Bytes, MetadataError> {
     let name = segment.topic.clone();
     let PartitionId { topic_id: id, partition } = segment.partition;
     let topic_id_partition = added::TopicIdPartitionEntry { name, id, partition, ..Default::default() };
-    let epoch = |it: &EpochStart| added::SegmentLeaderEpochEntry {
-        leader_epoch: it.epoch.0,
-        offset: it.start.0,
+    let epoch = |entry: &EpochStart| added::SegmentLeaderEpochEntry {
+        leader_epoch: entry.epoch.0,
+        offset: entry.start.0,
         ..Default::default()
     };
 
@@ -149,19 +149,21 @@ pub fn partition_for(partition: PartitionId, count: i32) -> i32 {
     // Java's `Objects.hash` of the ID's low half, its high half and the index.
     let (words, _) = partition.topic_id.as_bytes().as_chunks::<4>();
     let halves =
-        words.chunks(2).rev().map(|half| half.iter().fold(0, |all, it| all ^ i32::from_be_bytes(*it)));
-    let hash =
-        halves.chain([partition.partition]).fold(1_i32, |all, it| all.wrapping_mul(31).wrapping_add(it));
+        words.chunks(2).rev().map(|half| half.iter().fold(0, |all, word| all ^ i32::from_be_bytes(*word)));
+    let hash = halves
+        .chain([partition.partition])
+        .fold(1_i32, |all, value| all.wrapping_mul(31).wrapping_add(value));
     (ottla_wire::murmur2(&hash.to_be_bytes()).cast_signed() & i32::MAX) % count.max(1)
 }
 
 /// Copies all fields, so that the segment does not keep a fetch response in memory.
 fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Result<RemoteSegment, MetadataError> {
-    let of = &record.remote_log_segment_id.topic_id_partition;
+    let topic_partition = &record.remote_log_segment_id.topic_id_partition;
     let entries = record.segment_leader_epochs.iter();
-    let mut epochs: Vec<_> =
-        entries.map(|it| EpochStart { epoch: it.leader_epoch.into(), start: it.offset.into() }).collect();
-    epochs.sort_by_key(|it| it.epoch);
+    let mut epochs: Vec<_> = entries
+        .map(|entry| EpochStart { epoch: entry.leader_epoch.into(), start: entry.offset.into() })
+        .collect();
+    epochs.sort_by_key(|entry| entry.epoch);
 
     let checks = [
         (
@@ -169,7 +171,7 @@ fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Result<RemoteSegment, 
             "offset range",
         ),
         (!epochs.is_empty(), "leader epoch list"),
-        (!of.name.contains('/'), "topic name"),
+        (!topic_partition.name.contains('/'), "topic name"),
         (record.remote_log_segment_state == SegmentState::CopyStarted as i8, "state"),
     ];
     if let Some((_, field)) = checks.iter().find(|(is_valid, _)| !is_valid) {
@@ -177,8 +179,8 @@ fn segment_of(record: &RemoteLogSegmentMetadataRecord) -> Result<RemoteSegment, 
     }
 
     Ok(RemoteSegment {
-        topic: Str::from(of.name.to_string()),
-        partition: PartitionId { topic_id: of.id, partition: of.partition },
+        topic: Str::from(topic_partition.name.to_string()),
+        partition: PartitionId { topic_id: topic_partition.id, partition: topic_partition.partition },
         id: record.remote_log_segment_id.id,
         offsets: Offset(record.start_offset)..Offset(record.end_offset + 1),
         size: record.segment_size_in_bytes.try_into().map_err(|_| MetadataError::Invalid("size"))?,
@@ -201,7 +203,7 @@ fn change_of(record: &RemoteLogSegmentMetadataUpdateRecord) -> Result<StateChang
         partition: PartitionId { topic_id: of.id, partition: of.partition },
         id: record.remote_log_segment_id.id,
         state: states
-            .find(|it| *it as i8 == record.remote_log_segment_state)
+            .find(|state| *state as i8 == record.remote_log_segment_state)
             .ok_or(MetadataError::Invalid("state"))?,
         at: record.event_timestamp_ms.into(),
         custom_metadata: record.custom_metadata.as_deref().map(Bytes::copy_from_slice),

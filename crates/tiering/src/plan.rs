@@ -53,13 +53,15 @@ impl LeaderView {
     /// Whether a later leader has uploaded records.
     #[must_use]
     pub fn is_deposed(&self) -> bool {
-        self.remote.all().any(|it| it.epochs.last().is_some_and(|last| last.epoch > self.leader_epoch))
+        self.remote
+            .all()
+            .any(|segment| segment.epochs.last().is_some_and(|last| last.epoch > self.leader_epoch))
     }
 
     /// The closed segments that wait for their upload.
     #[must_use]
     pub fn backlog(&self) -> &[LocalSegment] {
-        let uploads = self.config.tiering.is_some_and(|it| !it.is_copy_disabled);
+        let uploads = self.config.tiering.is_some_and(|tiering| !tiering.is_copy_disabled);
         self.pending.split_last().filter(|_| uploads).map_or(&[], |(_, closed)| closed)
     }
 
@@ -71,7 +73,7 @@ impl LeaderView {
         };
 
         let age = self.now.0.saturating_sub(oldest.max_timestamp.0);
-        let newer: u64 = self.pending.iter().skip(1).map(|it| it.size).sum();
+        let newer: u64 = self.pending.iter().skip(1).map(|segment| segment.size).sum();
         let is_old = tiering.copy_lag_ms >= 0 && !(0..tiering.copy_lag_ms).contains(&age);
         match is_old || u64::try_from(tiering.copy_lag_bytes).is_ok_and(|lag| newer >= lag) {
             true if oldest.offsets.end <= self.last_stable_offset => {
@@ -109,7 +111,13 @@ impl LeaderView {
     pub fn total_size(&self) -> u64 {
         let (remote, end) =
             self.distinct().fold((0, Offset::ZERO), |(all, _), (_, end, size)| (all + size, end));
-        remote + self.pending.iter().filter(|it| it.offsets.start >= end).map(|it| it.size).sum::<u64>()
+        remote
+            + self
+                .pending
+                .iter()
+                .filter(|segment| segment.offsets.start >= end)
+                .map(|segment| segment.size)
+                .sum::<u64>()
     }
 
     /// The segments to delete, oldest first. The log start offset must be on disk before they are deleted.
@@ -118,15 +126,16 @@ impl LeaderView {
     pub fn deletions(&self) -> impl Iterator<Item = &Arc<RemoteSegment>> {
         let lineage = &self.lineage;
         let uploaded = self.remote.uploaded_end(&self.lineage);
-        deletable(&self.remote, self.now).filter(move |it| match it.state {
-            _ if it.offsets.end <= lineage.start => true,
+        deletable(&self.remote, self.now).filter(move |segment| match segment.state {
+            _ if segment.offsets.end <= lineage.start => true,
             // It may be a running upload of restored records.
             SegmentState::CopyStarted if self.config.is_downloading => false,
-            SegmentState::CopyStarted if lineage.contains(it) => {
-                it.offsets.end <= uploaded && self.now.0.saturating_sub(it.changed.0) >= ABANDONED_AFTER_MS
+            SegmentState::CopyStarted if lineage.contains(segment) => {
+                segment.offsets.end <= uploaded
+                    && self.now.0.saturating_sub(segment.changed.0) >= ABANDONED_AFTER_MS
             }
             SegmentState::CopyStarted | SegmentState::CopyFinished => {
-                lineage.usable_end(it).is_none() && self.is_too_old(it)
+                lineage.usable_end(segment).is_none() && self.is_too_old(segment)
             }
             SegmentState::DeleteStarted | SegmentState::DeleteFinished => true,
         })
@@ -134,7 +143,8 @@ impl LeaderView {
 
     fn is_too_old(&self, segment: &RemoteSegment) -> bool {
         let age = self.now.0.saturating_sub(segment.max_timestamp.0);
-        let is_held = segment.epochs.first().is_some_and(|it| Some(it.epoch) < self.config.held_below_epoch);
+        let is_held =
+            segment.epochs.first().is_some_and(|first| Some(first.epoch) < self.config.held_below_epoch);
         self.config.delete && !is_held && (0..age).contains(&self.config.retention_ms)
     }
 
@@ -142,22 +152,23 @@ impl LeaderView {
     /// proportion to the offsets that it adds.
     fn distinct(&self) -> impl Iterator<Item = (&RemoteSegment, Offset, u64)> {
         let mut covered = self.lineage.start;
-        self.remote.usable(&self.lineage).filter_map(move |(it, end)| {
-            let added =
-                u128::try_from(end.0 - covered.max(it.offsets.start).0).ok().filter(|added| *added > 0)?;
-            let size =
-                u128::from(it.size) * added / u128::from(it.offsets.end.0.abs_diff(it.offsets.start.0));
+        self.remote.usable(&self.lineage).filter_map(move |(segment, end)| {
+            let added = u128::try_from(end.0 - covered.max(segment.offsets.start).0)
+                .ok()
+                .filter(|added| *added > 0)?;
+            let size = u128::from(segment.size) * added
+                / u128::from(segment.offsets.end.0.abs_diff(segment.offsets.start.0));
             covered = end;
-            Some((&**it, end, u64::try_from(size).unwrap_or(it.size)))
+            Some((&**segment, end, u64::try_from(size).unwrap_or(segment.size)))
         })
     }
 }
 
 /// All segments, except for those that wait for [`LATE_WRITES_MS`] to pass.
 pub fn deletable(remote: &RemoteLog, now: TimestampMs) -> impl Iterator<Item = &Arc<RemoteSegment>> {
-    remote.all().filter(move |it| {
-        it.state != SegmentState::DeleteStarted
-            || it.was_finished
-            || now.0.saturating_sub(it.changed.0) >= LATE_WRITES_MS
+    remote.all().filter(move |segment| {
+        segment.state != SegmentState::DeleteStarted
+            || segment.was_finished
+            || now.0.saturating_sub(segment.changed.0) >= LATE_WRITES_MS
     })
 }

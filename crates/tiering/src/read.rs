@@ -150,9 +150,10 @@ impl RemoteReader<'_> {
     }
 
     fn is_sequential(&self, segment: &RemoteSegment, from: Offset) -> bool {
-        let was_read = |it: &RemoteSegment| self.store.cache.peek(&(it.id, Part::Manifest)).is_some();
+        let was_read =
+            |segment: &RemoteSegment| self.store.cache.peek(&(segment.id, Part::Manifest)).is_some();
         was_read(segment)
-            || self.remote.find(&self.lineage, from.plus(-1)).is_some_and(|(it, _)| was_read(it))
+            || self.remote.find(&self.lineage, from.plus(-1)).is_some_and(|(previous, _)| was_read(previous))
     }
 
     fn advance_stream(
@@ -209,8 +210,8 @@ impl RemoteReader<'_> {
 
             let end = segment.offsets.end;
             range = 0..range.end.saturating_sub(segment.size);
-            let goes_on = !range.is_empty() && end < self.lineage.local_start;
-            match goes_on.then(|| self.remote.find(&self.lineage, end)).flatten() {
+            let continues = !range.is_empty() && end < self.lineage.local_start;
+            match continues.then(|| self.remote.find(&self.lineage, end)).flatten() {
                 Some((next, _)) if next.offsets.start == end => segment = next,
                 _ => return,
             }
@@ -302,7 +303,8 @@ impl RemoteReader<'_> {
             let position = cursor.position;
             let batch = cursor.take(size).await?;
             if batch.header.max_timestamp >= at.0 {
-                let found = segment_bytes::find_record(&batch, from, MAX_DECOMPRESSED, |it| it >= at);
+                let found =
+                    segment_bytes::find_record(&batch, from, MAX_DECOMPRESSED, |timestamp| timestamp >= at);
                 if let Some(found) = found.map_err(|reason| cursor.corrupt(position, reason))? {
                     return Ok(Some(found));
                 }

@@ -47,7 +47,9 @@ impl RemoteLog {
 
     fn change(&mut self, change: StateChange) {
         let Some(key) = self.starts.get(&change.id).map(|start| (*start, change.id)) else { return };
-        let Some(segment) = self.segments.get_mut(&key).filter(|it| it.state < change.state) else { return };
+        let Some(segment) = self.segments.get_mut(&key).filter(|segment| segment.state < change.state) else {
+            return;
+        };
 
         if change.state != SegmentState::DeleteFinished {
             let segment = Arc::make_mut(segment);
@@ -73,28 +75,32 @@ impl RemoteLog {
 
     /// The segments that can be read, by start offset.
     pub fn finished(&self) -> impl DoubleEndedIterator<Item = &Arc<RemoteSegment>> {
-        self.all().filter(|it| it.state == SegmentState::CopyFinished)
+        self.all().filter(|segment| segment.state == SegmentState::CopyFinished)
     }
 
     /// The finished segments that have records of this log, each with the offset where those end.
     pub fn usable(&self, lineage: &Lineage) -> impl Iterator<Item = (&Arc<RemoteSegment>, Offset)> {
-        self.finished().filter_map(|it| Some((it, lineage.usable_end(it)?)))
+        self.finished().filter_map(|segment| Some((segment, lineage.usable_end(segment)?)))
     }
 
     /// A segment to read `offset` from, and the offset where its usable records end.
     #[must_use]
     pub fn find(&self, lineage: &Lineage, offset: Offset) -> Option<(&Arc<RemoteSegment>, Offset)> {
-        let earlier = self.segments.range(..(offset.plus(1), Uuid::ZERO)).rev().map(|(_, it)| it);
-        let mut finished = earlier.filter(|it| it.state == SegmentState::CopyFinished);
-        finished.find_map(|it| Some((it, lineage.usable_end(it).filter(|end| offset < *end)?)))
+        let earlier = self.segments.range(..(offset.plus(1), Uuid::ZERO)).rev().map(|(_, segment)| segment);
+        let mut finished = earlier.filter(|segment| segment.state == SegmentState::CopyFinished);
+        finished.find_map(|segment| Some((segment, lineage.usable_end(segment).filter(|end| offset < *end)?)))
     }
 
     /// The first local offset that is not uploaded. Only whole segments count, because a new replica needs
     /// the producer snapshot at a segment's end.
     #[must_use]
     pub fn uploaded_end(&self, lineage: &Lineage) -> Offset {
-        self.finished().fold(lineage.local_start, |end, it| {
-            if it.offsets.contains(&end) && lineage.contains(it) { it.offsets.end } else { end }
+        self.finished().fold(lineage.local_start, |end, segment| {
+            if segment.offsets.contains(&end) && lineage.contains(segment) {
+                segment.offsets.end
+            } else {
+                end
+            }
         })
     }
 
@@ -102,10 +108,10 @@ impl RemoteLog {
     /// accepts a segment that leads up to one of this log, because leaders upload in order.
     #[must_use]
     pub fn covered_end(&self, lineage: &Lineage) -> Offset {
-        self.finished().fold(lineage.local_start, |end, it| {
-            let is_linked = || !self.is_partial && self.link(lineage, it).is_some();
-            if it.offsets.contains(&end) && (lineage.contains(it) || is_linked()) {
-                it.offsets.end
+        self.finished().fold(lineage.local_start, |end, segment| {
+            let is_linked = || !self.is_partial && self.link(lineage, segment).is_some();
+            if segment.offsets.contains(&end) && (lineage.contains(segment) || is_linked()) {
+                segment.offsets.end
             } else {
                 end
             }
@@ -116,19 +122,19 @@ impl RemoteLog {
     /// suits only restored records, which are the same in every history.
     #[must_use]
     pub fn covered_from(&self, end: Offset) -> Offset {
-        self.finished()
-            .rev()
-            .fold(end, |from, it| if it.offsets.end >= from { from.min(it.offsets.start) } else { from })
+        self.finished().rev().fold(end, |from, segment| {
+            if segment.offsets.end >= from { from.min(segment.offsets.start) } else { from }
+        })
     }
 
     /// A segment for an offset for which [`Self::find`] has none.
     pub(crate) fn find_linked(&self, lineage: &Lineage, offset: Offset) -> Option<(&RemoteSegment, Link)> {
-        let mut holding = self.finished().filter(|it| it.offsets.contains(&offset));
-        holding.find_map(|it| Some((&**it, self.link(lineage, it)?)))
+        let mut containing = self.finished().filter(|segment| segment.offsets.contains(&offset));
+        containing.find_map(|segment| Some((&**segment, self.link(lineage, segment)?)))
     }
 
     fn link(&self, lineage: &Lineage, segment: &RemoteSegment) -> Option<Link> {
-        let last_epoch = |it: &RemoteSegment| it.epoch_at(it.offsets.end.plus(-1));
+        let last_epoch = |segment: &RemoteSegment| segment.epoch_at(segment.offsets.end.plus(-1));
         let mut current = segment;
         let mut epochs_continue = true;
         loop {
@@ -150,16 +156,18 @@ impl RemoteLog {
     /// A finished segment that starts where `segment` ends, if possible one of this log.
     fn successor(&self, lineage: &Lineage, segment: &RemoteSegment) -> Option<&RemoteSegment> {
         let start = segment.offsets.end;
-        let later = self.segments.range((start, Uuid::ZERO)..).map(|(_, it)| &**it);
-        let adjacent = later.take_while(|it| it.offsets.start == start);
-        adjacent.filter(|it| it.state == SegmentState::CopyFinished).max_by_key(|it| lineage.usable_end(it))
+        let later = self.segments.range((start, Uuid::ZERO)..).map(|(_, segment)| &**segment);
+        let adjacent = later.take_while(|segment| segment.offsets.start == start);
+        adjacent
+            .filter(|segment| segment.state == SegmentState::CopyFinished)
+            .max_by_key(|segment| lineage.usable_end(segment))
     }
 
     /// As [`ottla_log::LogView::skip_emptied_segments`], below the local log start offset.
     #[must_use]
     pub fn skip_emptied_segments(&self, lineage: &Lineage, mut offset: Offset, up_to: Offset) -> Offset {
         let has_batch = |at: Offset| {
-            at >= lineage.local_start || self.find(lineage, at).is_some_and(|(it, _)| it.size > 0)
+            at >= lineage.local_start || self.find(lineage, at).is_some_and(|(segment, _)| segment.size > 0)
         };
         while offset < lineage.local_start
             && let Some((segment, end)) = self.find(lineage, offset)
@@ -182,9 +190,11 @@ impl RemoteLog {
     /// segments. It never passes a segment, so a damaged epoch history cannot cause a deletion.
     #[must_use]
     pub fn first_offset(&self, lineage: &Lineage) -> Offset {
-        let first = self.usable(lineage).next().map_or(Offset::MAX, |(it, _)| it.offsets.start);
+        let first = self.usable(lineage).next().map_or(Offset::MAX, |(segment, _)| segment.offsets.start);
         let first = first.min(lineage.local_start).max(lineage.start);
-        let passes = self.finished().any(|it| lineage.start < it.offsets.end && it.offsets.end <= first);
+        let passes = self
+            .finished()
+            .any(|segment| lineage.start < segment.offsets.end && segment.offsets.end <= first);
         if passes || self.is_partial { lineage.start } else { first }
     }
 
@@ -208,11 +218,13 @@ impl RemoteLog {
 
     fn epoch_before(&self, known: EpochStart) -> Option<EpochStart> {
         let offset = known.start.plus(-1);
-        let holding = self.finished().filter(|it| it.offsets.contains(&offset));
-        let entries = holding.filter_map(|it| it.epochs.iter().rfind(|entry| entry.start <= offset));
+        let containing = self.finished().filter(|segment| segment.offsets.contains(&offset));
+        let entries =
+            containing.filter_map(|segment| segment.epochs.iter().rfind(|entry| entry.start <= offset));
         let fitting: Vec<_> = entries.filter(|entry| entry.epoch <= known.epoch).collect();
         let newest = **fitting.iter().max_by_key(|entry| entry.epoch)?;
-        let is_certain = newest.epoch == known.epoch || fitting.iter().all(|it| it.epoch == newest.epoch);
+        let is_certain =
+            newest.epoch == known.epoch || fitting.iter().all(|entry| entry.epoch == newest.epoch);
         is_certain.then_some(newest)
     }
 }

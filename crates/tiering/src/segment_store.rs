@@ -114,12 +114,12 @@ impl SegmentStore {
     ) -> Result<RemotePrefix, TieringError> {
         let OpenSegment { keys, manifest: Manifest { indexes, .. }, .. } = self.open(segment).await?;
         let [producers, epochs] = [indexes.producer_snapshot, indexes.leader_epoch]
-            .map(|it| self.store.get_range(&keys.indexes, it.range()));
+            .map(|index| self.store.get_range(&keys.indexes, index.range()));
         let (producers, epochs) = try_join(producers, epochs).await?;
 
         let epochs = segment_bytes::leader_epochs(&epochs).unwrap_or_default();
         let last = segment.offsets.end.plus(-1);
-        let last_epoch = epochs.iter().rfind(|it| it.start <= last).map(|it| it.epoch);
+        let last_epoch = epochs.iter().rfind(|entry| entry.start <= last).map(|entry| entry.epoch);
         if last_epoch != segment.epoch_at(last) || !segment_bytes::is_producer_snapshot(&producers) {
             self.cache.invalidate(segment.id);
             let reason = "the producer snapshot or the leader epoch checkpoint is damaged";
@@ -222,7 +222,8 @@ impl SegmentStore {
             }
 
             let codec = if compressed.is_some() { Compression::Zstd } else { Compression::None };
-            let content = decompress_bounded(codec, &raw, bytes).ok().filter(|it| it.len() == bytes);
+            let content =
+                decompress_bounded(codec, &raw, bytes).ok().filter(|content| content.len() == bytes);
             content.ok_or_else(|| TieringError::unreadable(&key, "a compressed chunk is damaged"))
         };
         (bytes, Box::pin(download))

@@ -77,7 +77,8 @@ impl ReadStreams {
     /// How many bytes a read may keep in the cache. `None` if it should download only what it returns.
     pub(crate) fn share(&self, partition: PartitionId, request: &ReadRequest) -> Option<usize> {
         let own = self.find(partition, request.offsets.start);
-        let earned = own.map_or(0, |(_, it)| self.recent_bytes(it) / HISTORY_BUDGETS).min(self.budget);
+        let earned =
+            own.map_or(0, |(_, stream)| self.recent_bytes(stream) / HISTORY_BUDGETS).min(self.budget);
 
         let active = self.by_age.values().rev().take_while(|(_, tick)| self.ticks - tick < ACTIVE_TICKS);
         let others = active.filter(|(key, _)| own.is_none_or(|(own_key, _)| own_key != *key));
@@ -102,7 +103,7 @@ impl ReadStreams {
         self.total_bytes += bytes.max(1) as u64;
         let previous = self.find(partition, offsets.start).map(|(key, _)| key);
         let previous = previous.and_then(|key| self.remove(key));
-        let recent_bytes = previous.map_or(0, |it| self.recent_bytes(&it)).saturating_add(bytes);
+        let recent_bytes = previous.map_or(0, |stream| self.recent_bytes(&stream)).saturating_add(bytes);
 
         let key = (partition, offsets.end);
         let read_at = self.total_bytes;

@@ -38,13 +38,13 @@ impl<'a> Properties<'a> {
     }
 
     pub(super) fn flag(&mut self, key: &str) -> Result<Option<bool>, StoreConfigError> {
-        let value = self.take(key).map(|it| it.to_ascii_lowercase().parse());
+        let value = self.take(key).map(|text| text.to_ascii_lowercase().parse());
         value.transpose().map_err(|_| invalid(key, "must be true or false"))
     }
 
     pub(super) fn millis(&mut self, key: &str, alias: &str) -> Result<Option<Duration>, StoreConfigError> {
         let key = if self.0.contains_key(key) { key } else { alias };
-        match self.take(key).map(|it| it.parse()) {
+        match self.take(key).map(|text| text.parse()) {
             None => Ok(None),
             Some(Ok(millis @ 1..)) => Ok(Some(Duration::from_millis(millis))),
             Some(_) => Err(invalid(key, "must be a positive number of milliseconds")),
@@ -54,7 +54,7 @@ impl<'a> Properties<'a> {
     /// A value that becomes part of a host name or URL path.
     pub(super) fn name(&mut self, key: &str) -> Result<Option<String>, StoreConfigError> {
         let Some(name) = self.take(key) else { return Ok(None) };
-        if name.starts_with('.') || !name.chars().all(|it| it.is_ascii_alphanumeric() || "-._".contains(it)) {
+        if name.starts_with('.') || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)) {
             return Err(invalid(key, "must be a name of letters, digits, hyphens, dots and underscores"));
         }
         Ok(Some(name))
@@ -65,7 +65,7 @@ impl<'a> Properties<'a> {
     }
 
     pub(super) fn url(&mut self, key: &str) -> Result<Option<String>, StoreConfigError> {
-        self.take(key).map(|it| parse_url(key, &it)).transpose()
+        self.take(key).map(|text| parse_url(key, &text)).transpose()
     }
 
     /// The value of `key`, or the file that `key.file` names.
@@ -90,7 +90,7 @@ pub(super) fn parse_url(key: &str, text: &str) -> Result<String, StoreConfigErro
     let normalized = || {
         let uri: Uri = text.parse().ok().filter(|_| !text.contains(['@', '?', '#']))?;
         let scheme = uri.scheme_str()?;
-        let host = uri.host().filter(|it| !it.is_empty())?;
+        let host = uri.host().filter(|host| !host.is_empty())?;
         let port = match (scheme, uri.authority()?.as_str().strip_prefix(host)?) {
             ("http", "" | ":80") | ("https", "" | ":443") => String::new(),
             ("http" | "https", _) => format!(":{}", uri.port_u16()?),

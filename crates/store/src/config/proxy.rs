@@ -34,7 +34,7 @@ pub(super) fn parse(properties: &mut Properties) -> Result<Option<ProxyConfig>, 
         (_, None) => return Err(required(PASSWORD)),
     };
 
-    match properties.url(URL)?.map(|it| it.parse::<Uri>()) {
+    match properties.url(URL)?.map(|url| url.parse::<Uri>()) {
         Some(Ok(url)) if url.scheme_str() == Some("http") && url.path() == "/" => {
             Ok(Some(ProxyConfig { url, login }))
         }

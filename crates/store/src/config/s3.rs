@@ -45,7 +45,7 @@ pub(super) fn parse(properties: &mut Properties) -> Result<CloudConfig, StoreCon
     let region = properties.name(REGION)?.or(default_region).ok_or_else(|| required(REGION))?;
 
     // Amazon's wildcard certificate covers one DNS label.
-    let is_label = !bucket.contains(|it: char| it == '.' || it == '_' || it.is_ascii_uppercase());
+    let is_label = !bucket.contains(|c: char| c == '.' || c == '_' || c.is_ascii_uppercase());
     let endpoint = custom.clone().unwrap_or_else(|| aws_endpoint("s3", &region));
     let path_style = properties.flag(PATH_STYLE)?.unwrap_or(custom.is_some() || !is_label);
     let path_style = path_style || is_ip_address(&endpoint);
@@ -90,7 +90,7 @@ fn encryption(properties: &mut Properties) -> Result<Option<S3Encryption>, Store
     if kms_key_id.is_some() && !uses_kms {
         return Err(invalid(SSE_KEY, format!("requires {SSE_ALGORITHM}=aws:kms or aws:kms:dsse")));
     }
-    if kms_key_id.as_ref().is_some_and(|id| !id.chars().all(|it| it.is_ascii_graphic())) {
+    if kms_key_id.as_ref().is_some_and(|id| !id.chars().all(|c| c.is_ascii_graphic())) {
         return Err(invalid(SSE_KEY, "must be the ID, alias or ARN of a key"));
     }
     Ok(algorithm.map(|algorithm| S3Encryption { algorithm, kms_key_id }))

@@ -38,7 +38,7 @@ pub(super) fn check(mut properties: Properties) -> Result<Vec<String>, StoreConf
             return Err(invalid(key, format!("is {value}, which is not supported; {fix}")));
         }
     }
-    if properties.take("segment.format").is_some_and(|it| !it.eq_ignore_ascii_case("kafka")) {
+    if properties.take("segment.format").is_some_and(|format| !format.eq_ignore_ascii_case("kafka")) {
         return Err(invalid("segment.format", "must be kafka; Iceberg is not supported"));
     }
 
@@ -54,7 +54,10 @@ pub(super) fn check(mut properties: Properties) -> Result<Vec<String>, StoreConf
             return Err(invalid(key, "is a security setting that is not supported; remove it"));
         } else if key == "upload.rate.limit.bytes.per.second" {
             warn(key, "is ignored; set remote.log.manager.copy.max.bytes.per.second instead");
-        } else if !HARMLESS.iter().any(|it| key == *it || (it.ends_with('.') && key.starts_with(it))) {
+        } else if !HARMLESS
+            .iter()
+            .any(|pattern| key == *pattern || (pattern.ends_with('.') && key.starts_with(pattern)))
+        {
             warn(key, "is ignored: it is unknown or does not apply to this store");
         }
     }
@@ -63,5 +66,5 @@ pub(super) fn check(mut properties: Properties) -> Result<Vec<String>, StoreConf
 }
 
 fn is_security_word(word: &str) -> bool {
-    SECURITY_WORDS.iter().any(|it| it.eq_ignore_ascii_case(word))
+    SECURITY_WORDS.iter().any(|known| known.eq_ignore_ascii_case(word))
 }

@@ -152,7 +152,7 @@ impl Root {
     }
 
     fn metadata(&self, key: &str) -> io::Result<Option<ObjectMetadata>> {
-        let file = if_present(fs::metadata(self.0.join(key)))?.filter(|it| !it.is_dir());
+        let file = if_present(fs::metadata(self.0.join(key)))?.filter(|metadata| !metadata.is_dir());
         Ok(file.map(|file| ObjectMetadata { size: file.len(), modified_ms: modified_ms(&file) }))
     }
 
@@ -200,12 +200,12 @@ impl Root {
 
     /// A directory is missing only if all of its objects were deleted.
     fn sync(&self, directory: &Path) -> io::Result<()> {
-        if_present(File::open(self.0.join(directory)))?.map_or(Ok(()), |it| it.sync_all())
+        if_present(File::open(self.0.join(directory)))?.map_or(Ok(()), |file| file.sync_all())
     }
 
     /// Removes `directory` and its ancestors below the root while they are empty.
     fn prune(&self, directory: &Path) {
-        for directory in directory.ancestors().filter(|it| !it.as_os_str().is_empty()) {
+        for directory in directory.ancestors().filter(|ancestor| !ancestor.as_os_str().is_empty()) {
             if if_present(fs::remove_dir(self.0.join(directory))).is_err() {
                 break;
             }

@@ -66,7 +66,7 @@ impl DirectoryStore {
             .await
         };
 
-        limits::within(timeout, operation).await.map_err(|it| describe(&it, verb, &self.location, key))
+        limits::within(timeout, operation).await.map_err(|error| describe(&error, verb, &self.location, key))
     }
 
     fn write<'a>(&'a self, key: &'a str, data: Bytes, existing: Existing) -> StoreFuture<'a, ()> {

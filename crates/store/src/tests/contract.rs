@@ -50,7 +50,7 @@ async fn stats(store: &dyn Store, key: &str) {
 
 /// The mocks of the clouds are covered in `listing`.
 async fn pages(store: &dyn Store, prefix: &str) {
-    let keys = ["a", "b/1", "b/2", "b/3/x", "c", "d/1"].map(|it| format!("{prefix}{it}"));
+    let keys = ["a", "b/1", "b/2", "b/3/x", "c", "d/1"].map(|name| format!("{prefix}{name}"));
     for key in &keys {
         store.put(key, DATA).await.unwrap();
     }
@@ -60,9 +60,11 @@ async fn pages(store: &dyn Store, prefix: &str) {
         let mut next = Some(String::new());
         while let Some(after) = next {
             let page = store.list_page(prefix, Some(&after), limit).await.unwrap();
-            assert!(page.objects.len() <= limit && page.objects.iter().all(|it| it.modified_ms.is_some()));
+            assert!(
+                page.objects.len() <= limit && page.objects.iter().all(|object| object.modified_ms.is_some())
+            );
             next = page.next;
-            listed.extend(page.objects.into_iter().map(|it| it.key));
+            listed.extend(page.objects.into_iter().map(|object| object.key));
         }
         assert_eq!(listed, keys);
     }
@@ -98,7 +100,7 @@ async fn uploads(store: &dyn Store, prefix: &str) {
 }
 
 async fn lists_and_deletes(store: &dyn Store, prefix: &str) {
-    let keys = [&format!("d/{ODD_NAME}/x"), "d/b-c", "d/b/c", "d2/a"].map(|it| format!("{prefix}{it}"));
+    let keys = [&format!("d/{ODD_NAME}/x"), "d/b-c", "d/b/c", "d2/a"].map(|name| format!("{prefix}{name}"));
     for key in &keys {
         store.put(key, DATA).await.unwrap();
     }

@@ -99,9 +99,10 @@ async fn a_redirect_is_not_followed_and_names_the_region() {
 #[tokio::test]
 async fn bulk_deletes_carry_content_md5() {
     let reject = || Reply::error(400, "MissingContentMD5");
-    let mock = fake_bucket::start(move |it| (!it.headers.contains_key("content-md5")).then(reject)).await;
+    let mock =
+        fake_bucket::start(move |request| (!request.headers.contains_key("content-md5")).then(reject)).await;
     let store = mock.store(&[S3, S3_KEYS]);
-    store.delete(&(0..1001).map(|it| it.to_string()).collect::<Vec<_>>()).await.unwrap();
+    store.delete(&(0..1001).map(|index| index.to_string()).collect::<Vec<_>>()).await.unwrap();
     assert_eq!(mock.count("POST"), 2);
     store.delete(&["key".into()]).await.unwrap();
     assert_eq!(mock.last().headers["content-md5"], "uB2jHZfeCOtDR59u3JbOEQ==");
@@ -118,7 +119,7 @@ async fn a_bulk_delete_fails_if_one_key_remains() {
         let mock = Mock::start(move |_| Reply::new(200, body.clone())).await;
 
         let outcome = mock.store(&[S3, S3_KEYS]).delete(&["a".into(), "b".into()]).await;
-        assert_eq!(outcome.map_err(|it| it.kind), expected);
+        assert_eq!(outcome.map_err(|error| error.kind), expected);
     }
 }
 

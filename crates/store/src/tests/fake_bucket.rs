@@ -37,7 +37,7 @@ impl FakeBucket {
             "POST" if has("uploadId") => {
                 let numbers = elements(request, "PartNumber").into_iter();
                 let parts: Vec<_> =
-                    numbers.map(|it| self.parts.remove(&(key.clone(), it)).unwrap()).collect();
+                    numbers.map(|number| self.parts.remove(&(key.clone(), number)).unwrap()).collect();
                 self.objects.insert(key, parts.concat().into());
                 return Reply::new(200, "<R><ETag>tag</ETag></R>");
             }
@@ -47,7 +47,7 @@ impl FakeBucket {
                 self.objects.retain(|key, _| !keys.contains(key));
                 return Reply::new(200, "<R><Deleted><Key>key</Key></Deleted></R>");
             }
-            "DELETE" if has("uploadId") => self.parts.retain(|(it, _), _| *it != key),
+            "DELETE" if has("uploadId") => self.parts.retain(|(part_key, _), _| *part_key != key),
             "DELETE" if exists => drop(self.objects.remove(&key)),
             _ => return Reply::error(404, "NoSuchKey"),
         }
@@ -57,8 +57,8 @@ impl FakeBucket {
 
     /// Lists one key per page, in descending order.
     fn list(&self, request: &Request) -> Reply {
-        let page: usize = request.query.get("continuation-token").map_or(0, |it| it.parse().unwrap());
-        let key = self.objects.keys().rev().filter(|it| it.starts_with(&request.query["prefix"])).nth(page);
+        let page: usize = request.query.get("continuation-token").map_or(0, |token| token.parse().unwrap());
+        let key = self.objects.keys().rev().filter(|key| key.starts_with(&request.query["prefix"])).nth(page);
         let Some(key) = key else { return Reply::new(200, "<R></R>") };
         let details = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>";
         let next = format!("<NextContinuationToken>{}</NextContinuationToken>", page + 1);
@@ -82,5 +82,5 @@ fn read(data: &Bytes, request: &Request) -> Reply {
 
 fn elements(request: &Request, name: &str) -> Vec<String> {
     let body = String::from_utf8_lossy(&request.body);
-    body.split(&format!("<{name}>")).skip(1).map(|it| it.split('<').next().unwrap().to_owned()).collect()
+    body.split(&format!("<{name}>")).skip(1).map(|rest| rest.split('<').next().unwrap().to_owned()).collect()
 }

@@ -11,10 +11,10 @@ fn key(number: usize) -> String {
 
 /// Responds as S3 or as Azure, whose start key is inclusive.
 fn respond(request: &Request, keys: &[String], honors_start: bool) -> Reply {
-    let number = |name: &str| request.query.get(name).map(|it| it.parse::<usize>().unwrap());
+    let number = |name: &str| request.query.get(name).map(|value| value.parse::<usize>().unwrap());
     let skipped = match (request.query.get("start-after"), request.query.get("startFrom")) {
-        (Some(after), _) if honors_start => keys.partition_point(|it| it <= after),
-        (_, Some(from)) if honors_start => keys.partition_point(|it| it < from),
+        (Some(after), _) if honors_start => keys.partition_point(|key| key <= after),
+        (_, Some(from)) if honors_start => keys.partition_point(|key| key < from),
         _ => 0,
     };
     let start = number("continuation-token").or(number("marker")).unwrap_or(skipped);

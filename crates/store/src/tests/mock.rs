@@ -97,7 +97,8 @@ impl Mock {
 
     /// Opens a store of any cloud with this server as its endpoint.
     pub fn store(&self, lines: &[&str]) -> Arc<dyn Store> {
-        let endpoints = ["s3", "gcs", "azure"].map(|it| format!("storage.{it}.endpoint.url={}", self.url));
+        let endpoints =
+            ["s3", "gcs", "azure"].map(|backend| format!("storage.{backend}.endpoint.url={}", self.url));
         open(&[&lines.join("\n"), &endpoints.join("\n")])
     }
 
@@ -114,7 +115,7 @@ impl Mock {
     }
 
     pub fn count(&self, method: &str) -> usize {
-        self.requests.lock().iter().filter(|it| it.method == method).count()
+        self.requests.lock().iter().filter(|request| request.method == method).count()
     }
 
     async fn serve(&self, stream: impl AsyncRead + AsyncWrite + Unpin, connection: usize) -> Option<()> {
@@ -144,7 +145,7 @@ async fn read_request(stream: &mut BufReader<impl AsyncRead + Unpin>, connection
     let pairs = head.lines().filter_map(|line| line.split_once(": "));
     let headers: BTreeMap<_, _> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
 
-    let mut body = vec![0; headers.get("content-length").map_or(0, |it| it.parse().unwrap())];
+    let mut body = vec![0; headers.get("content-length").map_or(0, |length| length.parse().unwrap())];
     stream.read_exact(&mut body).await.ok()?;
 
     let mut words = head.split(' ');

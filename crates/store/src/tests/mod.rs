@@ -35,7 +35,7 @@ const AZURE_SAS: &str = "storage.azure.sas.token=?sv=1&sig=SECRET";
 
 /// Parses `key=value` lines. The last value of a key applies.
 fn parse(lines: &[&str]) -> Result<StoreConfig, StoreConfigError> {
-    let pairs = lines.iter().flat_map(|it| it.lines()).filter_map(|it| it.trim().split_once('='));
+    let pairs = lines.iter().flat_map(|text| text.lines()).filter_map(|line| line.trim().split_once('='));
     StoreConfig::parse(&pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
 }
 

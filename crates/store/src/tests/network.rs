@@ -57,7 +57,7 @@ impl TestProxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy = Arc::new(Self {
             property: format!("storage.proxy.url=http://{}", listener.local_addr().unwrap()),
-            allowed: allowed.iter().map(|it| it.url.split_once("://").unwrap().1.to_owned()).collect(),
+            allowed: allowed.iter().map(|mock| mock.url.split_once("://").unwrap().1.to_owned()).collect(),
             tunnels: AtomicUsize::new(0),
         });
 
@@ -79,7 +79,7 @@ impl TestProxy {
             return client.write_all(b"HTTP/1.1 407 Login\r\n\r\n").await.ok();
         }
 
-        let target = self.allowed.iter().find(|it| head.starts_with(&format!("CONNECT {it} ")))?;
+        let target = self.allowed.iter().find(|address| head.starts_with(&format!("CONNECT {address} ")))?;
         let mut server = TcpStream::connect(target.as_str()).await.ok()?;
         self.tunnels.fetch_add(1, Ordering::SeqCst);
         client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.ok()?;

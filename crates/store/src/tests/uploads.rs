@@ -22,7 +22,7 @@ async fn a_failed_part_or_completion_aborts_the_upload() {
 #[tokio::test]
 async fn uploads_share_one_memory_limit_and_are_aborted_when_dropped() {
     let hang = || Reply::new(200, "").delivered(Delivery::Never);
-    let mock = fake_bucket::start(move |it| it.query.contains_key("partNumber").then(hang)).await;
+    let mock = fake_bucket::start(move |request| request.query.contains_key("partNumber").then(hang)).await;
     let store = mock.store(&[GCS, GCS_TOKEN, "storage.upload.buffer.bytes=33554432"]);
     let loaded = Arc::new(AtomicUsize::new(0));
     let counter = loaded.clone();
@@ -53,8 +53,11 @@ async fn storage_class_and_checksum_apply_to_both_kinds_of_upload() {
         mock.store(&[S3, S3_KEYS, options]).upload("key", source(pattern(size))).await.unwrap();
     }
     let requests = mock.requests();
-    assert!(requests[..2].iter().all(|it| it.headers["x-amz-storage-class"] == "STANDARD_IA"));
-    assert_eq!(requests.iter().filter(|it| it.headers.contains_key("x-amz-checksum-sha256")).count(), 3);
+    assert!(requests[..2].iter().all(|request| request.headers["x-amz-storage-class"] == "STANDARD_IA"));
+    assert_eq!(
+        requests.iter().filter(|request| request.headers.contains_key("x-amz-checksum-sha256")).count(),
+        3
+    );
 }
 
 #[tokio::test]
@@ -64,8 +67,8 @@ async fn one_upload_fills_the_budget() {
 
     for (budget, parts) in [("", 24), ("storage.upload.buffer.bytes=8388608", 1)] {
         let hang = || Reply::new(200, "").delivered(Delivery::Never);
-        let mock = fake_bucket::start(move |it| {
-            let number: usize = it.query.get("partNumber")?.parse().ok()?;
+        let mock = fake_bucket::start(move |request| {
+            let number: usize = request.query.get("partNumber")?.parse().ok()?;
             (number > SENT).then(hang)
         })
         .await;

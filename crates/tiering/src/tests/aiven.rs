@@ -27,7 +27,7 @@ fn encode_sizes(chunks: &[Vec<u8>]) -> String {
     if let Some(base) = others.iter().map(Vec::len).min() {
         raw.extend(int(base));
         raw.push(1);
-        raw.extend(others.iter().map(|it| u8::try_from(it.len() - base).unwrap()));
+        raw.extend(others.iter().map(|chunk| u8::try_from(chunk.len() - base).unwrap()));
     }
     raw.extend(int(last.len()));
 
@@ -96,7 +96,7 @@ fn custom_metadata_overrides_the_location_for_reads_and_deletions() {
 }
 
 #[test]
-fn unsupported_manifests_are_refused_by_name() {
+fn rejects_unsupported_manifests_with_the_reason_and_key() {
     let cases = [
         ("encryption", json!({"dataKey": "key:AAAA", "aad": "AAAA"}), "encryption.enabled"),
         ("version", json!("2"), "version 1"),

@@ -19,8 +19,9 @@ fn many_interleaved_readers_download_what_they_read() {
         let all = sized((0..).take(24 * per_reader), 0, batch_bytes);
         let (tier, log) = Tier::of(&all, 5 * per_reader);
         let mut offsets: Vec<_> = (0..24).map(|reader| reader * per_reader).collect();
-        let mut round =
-            || -> usize { offsets.iter_mut().map(|it| read_next(&tier, &log, &all, it, max_bytes)).sum() };
+        let mut round = || -> usize {
+            offsets.iter_mut().map(|offset| read_next(&tier, &log, &all, offset, max_bytes)).sum()
+        };
 
         round();
         let before = tier.store.bytes();

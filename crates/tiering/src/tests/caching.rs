@@ -20,7 +20,7 @@ fn parallel_readers_share_a_download() {
     for found in block_on(join_all((0..20).map(|_| reader.records(&request)))) {
         assert_eq!(found.unwrap().batches, all[5]);
     }
-    assert_eq!([".rsm-manifest", ".indexes", ".log"].map(|it| tier.store.reads(it)), [1; 3]);
+    assert_eq!([".rsm-manifest", ".indexes", ".log"].map(|suffix| tier.store.reads(suffix)), [1; 3]);
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn a_follower_keeps_its_log_from_a_missing_segment_on() {
 fn consumers_skip_emptied_segments_except_the_last_that_they_can_read() {
     let (tier, _) = Tier::of(&batches(0..20, 0), 1);
     let mut remote = RemoteLog::default();
-    for segment in tier.remote.all().filter(|it| it.offsets.start != Offset(17)) {
+    for segment in tier.remote.all().filter(|segment| segment.offsets.start != Offset(17)) {
         let size = if segment.offsets.start == Offset(14) { segment.size } else { HEADER_LEN as u64 };
         remote.apply(MetadataEvent::Added(RemoteSegment { size, ..(**segment).clone() }));
     }
@@ -96,7 +96,7 @@ fn one_read_passes_segments_that_have_only_empty_batches() {
     let empty_batch = |offset| BatchBuilder::new(offset).leader_epoch(0).build();
     let all: Vec<_> = (0..60).map(empty_batch).chain(batches(60..66, 0)).collect();
     let mut log = replica(&all, 3);
-    let tiering = log.config().tiering.map(|it| TieringConfig { local_retention_bytes: 0, ..it });
+    let tiering = log.config().tiering.map(|config| TieringConfig { local_retention_bytes: 0, ..config });
     log.update_config(LogConfig { tiering, ..log.config().clone() });
     let mut tier = Tier::new();
     tier.offload(&mut log);

@@ -20,7 +20,7 @@ fn any_damaged_byte_of_a_segment_gives_an_error_or_the_right_batches() {
     let (tier, log) = Tier::of(&all, 4);
     let key = tier.keys(1).log;
 
-    for (what, damaged) in corruptions(&tier.object(&key)) {
+    for (corruption, damaged) in corruptions(&tier.object(&key)) {
         tier.put(&key, damaged);
         tier.clear_cache();
 
@@ -29,15 +29,21 @@ fn any_damaged_byte_of_a_segment_gives_an_error_or_the_right_batches() {
             match tier.read(&log, from, MIB) {
                 Ok(found) => {
                     let end = usize::try_from(found.next_offset.0).unwrap();
-                    assert!(end > index && found.batches == all[index..end].concat(), "{what}, from {from}");
+                    assert!(
+                        end > index && found.batches == all[index..end].concat(),
+                        "{corruption}, from {from}"
+                    );
                 }
                 Err(error) => {
-                    assert!(error.is_corruption() && error.to_string().contains(&key), "{what}: {error}");
+                    assert!(
+                        error.is_corruption() && error.to_string().contains(&key),
+                        "{corruption}: {error}"
+                    );
                     errors += 1;
                 }
             }
         }
-        assert!(errors > 0, "{what} is not detected");
+        assert!(errors > 0, "{corruption} is not detected");
     }
 }
 
@@ -48,10 +54,10 @@ fn a_damaged_offset_index_does_not_change_what_is_read() {
     let key = tier.keys(0).indexes;
 
     // The object starts with the three entries of the offset index.
-    for (what, damaged) in corruptions(&tier.object(&key)[..24]) {
+    for (corruption, damaged) in corruptions(&tier.object(&key)[..24]) {
         tier.put(&key, damaged);
         tier.clear_cache();
-        assert!(tier.read(&log, 2, 1).unwrap().batches == all[2], "{what}");
+        assert!(tier.read(&log, 2, 1).unwrap().batches == all[2], "{corruption}");
     }
 }
 

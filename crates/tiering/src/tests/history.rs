@@ -9,8 +9,8 @@ use super::*;
 fn missing_epochs(tier: &Tier, log: &Log, (epoch, start): (i32, i64)) -> Vec<(i32, i64)> {
     let epochs = vec![EpochStart { epoch: LeaderEpoch(epoch), start: Offset(start) }];
     let mut found = tier.remote.missing_epochs(&Lineage { epochs, ..Lineage::of(&log.view()) });
-    found.dedup_by_key(|it| it.epoch);
-    found.iter().map(|it| (it.epoch.0, it.start.0)).collect()
+    found.dedup_by_key(|entry| entry.epoch);
+    found.iter().map(|entry| (entry.epoch.0, entry.start.0)).collect()
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn after_an_unclean_election_the_new_history_is_uploaded_and_the_old_one_is_neve
         let found = block_on(tier.reader(&log).find_timestamp(TimestampMs(offset))).unwrap().unwrap();
         assert_eq!((found.offset.0, found.leader_epoch.0), (offset, i32::from(offset >= 15)));
     }
-    assert_eq!([&deposed, &log].map(|it| tier.view(it).is_deposed()), [true, false]);
+    assert_eq!([&deposed, &log].map(|replica_log| tier.view(replica_log).is_deposed()), [true, false]);
 
     let mut view = tier.view(&log);
     assert_eq!(deletions(&view), []);
@@ -80,6 +80,9 @@ fn metadata_partitions_are_those_of_apache_kafka() {
     for (id, expected) in cases {
         let partitions =
             [0, 7, i32::MAX].map(|partition| PartitionId { topic_id: id.parse().unwrap(), partition });
-        assert_eq!(partitions.map(|it| [50, 9973].map(|count| metadata::partition_for(it, count))), expected);
+        assert_eq!(
+            partitions.map(|partition| [50, 9973].map(|count| metadata::partition_for(partition, count))),
+            expected
+        );
     }
 }

@@ -42,7 +42,10 @@ fn finish(mut builder: BatchBuilder, offset: i64, size: usize) -> Bytes {
 }
 
 fn sized(offsets: impl IntoIterator<Item = i64>, epoch: i32, size: usize) -> Vec<Bytes> {
-    offsets.into_iter().map(|it| finish(BatchBuilder::new(it).leader_epoch(epoch), it, size)).collect()
+    offsets
+        .into_iter()
+        .map(|offset| finish(BatchBuilder::new(offset).leader_epoch(epoch), offset, size))
+        .collect()
 }
 
 fn batches(offsets: impl IntoIterator<Item = i64>, epoch: i32) -> Vec<Bytes> {
@@ -192,7 +195,7 @@ impl Tier {
     }
 
     fn clear_cache(&self) {
-        self.remote.all().for_each(|it| self.segments.cache.invalidate(it.id));
+        self.remote.all().for_each(|segment| self.segments.cache.invalidate(segment.id));
     }
 
     fn finish_downloads(&self) {
@@ -236,6 +239,6 @@ impl Tier {
         {
             assert_eq!(next, log.local_start_offset());
         }
-        Ok(found.iter().map(|it| it.producer_id).collect())
+        Ok(found.iter().map(|txn| txn.producer_id).collect())
     }
 }

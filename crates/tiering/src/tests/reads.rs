@@ -42,7 +42,7 @@ fn reads_cross_the_gaps_of_a_formerly_compacted_log() {
     assert!(tier.offload(&mut log).is_empty());
 
     for from in 0..22 {
-        let next = offsets.partition_point(|it| *it < from);
+        let next = offsets.partition_point(|offset| *offset < from);
         assert_eq!(tier.read(&log, from, 1).unwrap().batches, all[next], "from {from}");
     }
 

@@ -12,7 +12,7 @@ fn retained_start(tier: &Tier, log: &Log, retention_ms: i64, retention_bytes: i6
 }
 
 pub fn deletions(view: &LeaderView) -> Vec<(i64, i64)> {
-    view.deletions().map(|it| (it.offsets.start.0, it.offsets.end.0)).collect()
+    view.deletions().map(|segment| (segment.offsets.start.0, segment.offsets.end.0)).collect()
 }
 
 #[test]

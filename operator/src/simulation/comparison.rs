@@ -57,6 +57,7 @@ impl Recorder {
                 applied.push(json!({"kind": it["kind"], "name": it.key.name, "spec": it["spec"]}));
             }
         }
+
         let is_child = |it: &Object| it["metadata"]["labels"][names::CLUSTER].is_string();
         let list = |kind: &str| world.store.list(kind, NAMESPACE);
         let children = CHILDREN.into_iter().flat_map(list).filter(|it| is_child(it));
@@ -64,6 +65,7 @@ impl Recorder {
         let after: BTreeSet<_> = all.map(|it| self.describe(&it)).collect();
         let before = std::mem::replace(&mut self.objects, after.clone());
         self.version = world.store.changes.len();
+
         json!({"step": step, "delete": deleted, "apply": applied,
             "gone": &before - &after, "new": &after - &before})
     }
@@ -72,6 +74,7 @@ impl Recorder {
     fn describe(&mut self, object: &Object) -> String {
         let uids = self.uids.entry(object.key.clone()).or_default();
         uids.insert(object.uid().to_owned());
+
         let mut facts = vec![format!("{} #{}", object.key, uids.len())];
         let owners = items(&object["metadata"]["ownerReferences"]).iter();
         facts.extend(owners.map(|it| format!("owner={}", text(&it["kind"]))));
@@ -80,6 +83,7 @@ impl Recorder {
         for type_ in ["Ready", "Progressing", "Degraded"] {
             facts.extend(object.condition(type_)["status"].as_str().map(|it| format!("{type_}={it}")));
         }
+
         facts[1..].sort();
         facts.join(" ")
     }
@@ -99,6 +103,7 @@ fn record(history: &History) -> Vec<Value> {
         let name = step.map_or("Create".to_owned(), |it| format!("{it:?}"));
         recorder.record(&name, &player.harness.world.lock())
     };
+
     steps.map(play).collect()
 }
 
@@ -109,6 +114,7 @@ fn the_recorded_histories_are_current() {
     if std::env::var_os("OTTLA_RECORD_HISTORIES").is_some() {
         std::fs::write(FILE, &found).unwrap();
     }
+
     assert!(
         std::fs::read_to_string(FILE).unwrap() == found,
         "{FILE} is out of date: run this test with OTTLA_RECORD_HISTORIES=1, and review the difference"

@@ -81,6 +81,7 @@ fn ready_cluster(is_secured: bool) -> Player {
 fn restart_operator(player: &mut Player, source: Source) {
     player.take(Step::Crash { after_writes: 0, down_seconds: 2 }).unwrap();
     player.harness.run_for(1).unwrap();
+
     match source {
         Source::Spec => {
             let patch = json!({"status": {"clusterId": null}});

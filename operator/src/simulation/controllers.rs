@@ -16,15 +16,18 @@ impl World {
         let has_orphans = changes.clone().any(|it| it.is_removed || has_absent_owner(self, &it.after));
         let namespaces: BTreeSet<_> = changes.map(|it| it.after.key.namespace.clone()).collect();
         self.controlled = self.store.changes.len();
+
         if has_orphans {
             let orphans: Vec<_> = self.store.all().filter(|it| has_absent_owner(self, it)).cloned().collect();
             orphans.iter().for_each(|it| drop(self.store.delete(&it.key, Kubernetes)));
         }
+
         for namespace in namespaces {
             self.store.list(CLAIMS, &namespace).iter().for_each(|claim| self.control_claim(claim));
             self.store.list(SETS, &namespace).iter().for_each(|set| self.control_set(set));
             self.store.list(PODS, &namespace).iter().for_each(|pod| self.schedule(pod));
         }
+
         for namespace in self.store.list(NAMESPACES, "").iter().filter(|it| it.is_terminating()) {
             self.empty_namespace(namespace);
         }
@@ -41,6 +44,7 @@ impl World {
                 &json!({"metadata": {"finalizers": null}}),
             ));
         };
+
         for object in self.store.list(kind, &namespace.key.name) {
             drop(self.store.delete(&object.key, Kubernetes));
         }
@@ -66,6 +70,7 @@ impl World {
         } else {
             return;
         };
+
         self.store.patch(&claim.key, Kubernetes, &patch).unwrap();
     }
 
@@ -74,12 +79,14 @@ impl World {
         if set["spec"]["template"].is_null() {
             return;
         }
+
         let generation = &set["metadata"]["generation"];
         if set["status"]["observedGeneration"] != *generation {
             let status =
                 json!({"status": {"observedGeneration": generation, "replicas": set["spec"]["replicas"]}});
             self.store.patch(&set.key, Kubernetes, &status).unwrap();
         }
+
         let key = set.key.sibling(PODS, &format!("{}-0", set.key.name));
         match (self.store.get(&key), set["spec"]["replicas"] == 0) {
             (None, false) => {

@@ -27,6 +27,7 @@ impl Player {
             wanted.check_store(world, kafka)?;
             wanted.users.iter().try_for_each(|name| check_user(world, kafka, name))
         };
+
         // A resource that was still terminating has to be applied again.
         for _ in 0..CONVERGENCE_TIMEOUT / 10 {
             self.apply();
@@ -35,6 +36,7 @@ impl Player {
                 break;
             }
         }
+
         check(&self.harness.world.lock()).map_err(|why| format!("5: after {CONVERGENCE_TIMEOUT} s, {why}"))
     }
 
@@ -53,6 +55,7 @@ impl Player {
                 "a valid spec is not accepted",
             )
         })?;
+
         let mut rejected = Spec { has_typo: true, ..self.wanted.spec.clone() };
         rejected.static_value += 1;
         rejected.dynamic_value += 1;
@@ -98,6 +101,7 @@ impl Wanted {
             None => check_ready(world, CLUSTERS, CLUSTER)?,
             Some(_) => check_rejected(world)?,
         }
+
         let sizes = [
             kafka.nodes.len(),
             kafka.serving().count(),
@@ -111,6 +115,7 @@ impl Wanted {
             sizes == [replicas + controllers, replicas, replicas, voters, voters],
             format!("processes, serving and registered brokers, live and all voters are {sizes:?}"),
         )?;
+
         for node in kafka.nodes.values() {
             let is_current = node.config.settings.text(STATIC) == Some(self.spec.static_setting().as_str());
             ensure(is_current, format!("node {} has an old {STATIC}", node.id))?;
@@ -121,6 +126,7 @@ impl Wanted {
                 format!("node {} enforces {is_secured:?}", node.id),
             )?;
         }
+
         ensure(
             kafka.setting(DYNAMIC) == Some(self.spec.dynamic_setting()),
             format!("the cluster has an old {DYNAMIC}"),
@@ -133,6 +139,7 @@ impl Wanted {
             let found = kafka.image.topics.by_name(name).map(|it| it.partitions.len());
             ensure(found == Some(*count), format!("topic {name} has {found:?} partitions"))?;
         }
+
         let replicas = self.spec.replicas.min(3);
         for (topic, index, it) in kafka.partitions() {
             let is_small = topic.name.starts_with("__") && it.replicas.len() < replicas;
@@ -142,11 +149,13 @@ impl Wanted {
                 format!("{}-{index} has replicas {:?} and ISR {:?}", topic.name, it.replicas, it.isr),
             )?;
         }
+
         let minimum = kafka.image.configs.topic("__transaction_state").get("min.insync.replicas").cloned();
         ensure(
             minimum.as_deref() == Some(if replicas == 3 { "2" } else { "1" }),
             format!("__transaction_state has min.insync.replicas {minimum:?}"),
         )?;
+
         let default = kafka.setting("default.replication.factor");
         ensure(
             default == Some(replicas.to_string()),
@@ -157,6 +166,7 @@ impl Wanted {
 
 fn check_user(world: &World, kafka: &Kafka, name: &str) -> Verdict {
     check_ready(world, USERS, name)?;
+
     let secret = world.store.get(&key(SECRETS, name)).ok_or(format!("user {name} has no Secret"))?.secret();
     let stored = kafka.image.security.scram.get(&(Mechanism::Sha512.code(), name.into()));
     let password = certificates::text(&secret, "password");
@@ -164,5 +174,6 @@ fn check_user(world: &World, kafka: &Kafka, name: &str) -> Verdict {
         password.is_none_or(|password| stored.is_some_and(|it| Mechanism::Sha512.is_of(it, password)));
     let certificate = certificates::text(&secret, "user.crt");
     let is_accepted = certificate.is_none_or(|it| kafka.nodes.values().all(|node| node.accepts(it)));
+
     ensure(can_log_in && is_accepted && has_access(kafka, name), format!("user {name} has no access"))
 }

@@ -97,6 +97,7 @@ fn an_empty_majority_never_replaces_the_surviving_voter() {
     simulate(3, 0, |player| {
         let started = |player: &Player| player.harness.world.lock().kafka().unwrap().nodes[&2].started;
         let before = started(player);
+
         player.take_all(&[
             DeleteOfNode(PODS, 0),
             DeleteOfNode(PODS, 1),
@@ -106,6 +107,7 @@ fn an_empty_majority_never_replaces_the_surviving_voter() {
         player.await_reason("QuorumLost", "kubectl delete pods -n shop -l ottla.dev/cluster=demo")?;
         player.expect_clusters(1, false)?;
         ensure(started(player) == before, "the survivor was restarted")?;
+
         player.take_all(&[DeleteOfNode(PODS, 2), Settle])?;
         player.expect_clusters(2, true)
     });

@@ -74,6 +74,7 @@ impl Harness {
         ids::seeded::set(Some(Rng::new(!seed)));
         // kube draws the jitter of its watch retries from this generator.
         fastrand::seed(seed);
+
         let harness = Self { world, outside, operator: None, downtime: 0 };
         let create = |kind, name: &str, object| {
             harness.world.lock().store.create(&Key::new(kind, "", name), object, Actor::User).unwrap();
@@ -91,6 +92,7 @@ impl Harness {
             "standard",
             json!({"metadata": {"annotations": annotations}, "provisioner": "model"}),
         );
+
         harness.create_namespace("ottla-system");
         harness
     }
@@ -131,6 +133,7 @@ impl Harness {
                 runtime.block_on(async { tokio::time::timeout(Duration::from_millis(TICK), main).await });
             assert!(ended.is_err(), "the operator has exited: {ended:?}");
         }
+
         self.outside.wall_clock.fetch_add(TICK, Relaxed);
         let mut world = self.world.lock();
         world.tick(TICK);
@@ -160,6 +163,7 @@ fn start(world: &Shared) -> Process {
         namespace: Some("ottla-system".to_owned()),
         ..run::Options::parse_from_defaults()
     };
+
     let world = world.clone();
     let main = Box::pin(async move {
         let client = api::server::client(&world);

@@ -80,6 +80,7 @@ impl History {
         let rng = &mut Rng::new(seed);
         let replicas = if rng.one_in(3) { 1 } else { 3 };
         let is_secured = !rng.one_in(4);
+
         let mut steps = Vec::new();
         for _ in 0..3 + rng.below(6) {
             steps.extend(rng.one_in(2).then(|| fault(rng)));

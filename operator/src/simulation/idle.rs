@@ -23,6 +23,7 @@ fn a_hundred_idle_clusters_with_5000_users_cause_fewer_than_two_requests_per_sec
         let mut harness = Harness::new(0);
         (0..clusters).for_each(|index| create_tenant(&harness, &format!("tenant-{index}")));
         (clusters..TENANTS).for_each(|index| create_placeholder(&harness, &format!("placeholder-{index}")));
+
         let is_silent = |world: &super::world::World| {
             let mut all = [CLUSTERS, USERS].into_iter().flat_map(|kind| world.store.list(kind, ""));
             ensure(
@@ -31,10 +32,12 @@ fn a_hundred_idle_clusters_with_5000_users_cause_fewer_than_two_requests_per_sec
             )
         };
         harness.run_until(900, is_silent).unwrap();
+
         harness.world.lock().requests.clear();
         harness.run_for(SECONDS.into()).unwrap();
         std::mem::take(&mut harness.world.lock().requests)
     });
+
     let rate = |(request, count): (&String, &usize)| {
         let is_shared = request.ends_with("leases") || request.starts_with("WATCH");
         let scale = if is_shared { 1.0 } else { f64::from(TENANTS) / f64::from(clusters) };

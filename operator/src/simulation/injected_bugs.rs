@@ -21,6 +21,7 @@ fn assert_found(bug: Bug, expected: &str, can_trigger: impl Fn(&History) -> bool
             return;
         }
     }
+
     panic!("no history finds {bug:?}");
 }
 

@@ -79,12 +79,14 @@ impl World {
     pub fn check_changes(&mut self) {
         let changes = self.store.changes[self.ledger.checked..].to_vec();
         self.ledger.checked = self.store.changes.len();
+
         for change in changes.iter().filter(|it| it.after.key.namespace == NAMESPACE) {
             let after = &change.after;
             let before = change.before.as_ref();
             let is_deleted = change.is_removed || after.is_terminating();
             let deletes = is_deleted && before.is_some_and(|it| !it.is_terminating());
             let volume = text(&after["spec"]["volumeName"]);
+
             self.check_store_key_is_hidden(after);
             match after.key.kind.as_str() {
                 SECRETS if !change.is_removed => self.check_secret(after),
@@ -118,6 +120,7 @@ impl World {
         if let Some(issued) = certificates::text(&secret, "user.crt") {
             self.ledger.certificates.entry(name.clone()).or_default().insert(issued.to_owned());
         }
+
         let (value, may_change) = match name.ends_with("-ca") {
             true => {
                 let is_rotated = self.ledger.has_rotated_ca && *name == names::authority_secret(CLUSTER);
@@ -128,6 +131,7 @@ impl World {
                 self.ledger.deleted_users.contains(name),
             ),
         };
+
         let Some(value) = value else { return };
         if self.ledger.secrets.insert(name.clone(), value.clone()).is_some_and(|it| it != value)
             && !may_change
@@ -156,12 +160,14 @@ impl World {
         else {
             return;
         };
+
         // While the whole cluster starts, there is no majority that replacing a new pod could break.
         let is_starting = kafka.nodes.values().all(|it| self.now < it.started + VIEW);
         if is_starting && 2 * kafka.live_voters().len() <= kafka.voter_count() && kafka.serving().count() == 0
         {
             return;
         }
+
         let stays = |other: &i32| {
             let sandbox =
                 self.sandboxes.values().find(|it| it.node.as_ref().is_some_and(|it| it.1 == *other));
@@ -172,6 +178,7 @@ impl World {
                 !it.is_terminating() && items(&it["metadata"]["ownerReferences"]).iter().all(has_set)
             })
         };
+
         let remaining: Vec<_> = kafka.nodes.keys().copied().filter(|it| *it != id && stays(it)).collect();
         if let Some(harm) = harm_of_stop(kafka, id, &remaining) {
             self.violate(format!("2: the operator stops node {id}, although {harm}"));
@@ -236,6 +243,7 @@ impl World {
         if !self.now.is_multiple_of(5000) {
             return;
         }
+
         let mut found = Vec::new();
         if let (Some(cluster), Some(kafka)) = (self.store.get(&key(CLUSTERS, CLUSTER)), self.kafka()) {
             found.extend(
@@ -245,6 +253,7 @@ impl World {
             let unusable = unusable_partition(kafka).filter(|_| cluster.is_ready());
             found.extend(unusable.map(|it| format!("4: Ready is True while clients cannot produce to {it}")));
             found.extend(unenforced(&cluster, kafka));
+
             let is_gone =
                 |name: &&String| self.store.get(&key(USERS, name)).is_none_or(|it| it.is_terminating());
             let kept = self
@@ -258,6 +267,7 @@ impl World {
             let accepting = kafka.serving().filter(accepts);
             found.extend(accepting.map(|id| format!("3: node {id} accepts a certificate of a deleted user")));
         }
+
         self.ledger.problems.retain(|problem, _| found.contains(problem));
         for problem in found {
             let since = *self.ledger.problems.entry(problem.clone()).or_insert(self.now);
@@ -279,6 +289,7 @@ impl World {
                 Some((user.key.to_string(), Some(facts.not_after)))
             },
         );
+
         let expired: Vec<_> =
             nodes.chain(users).filter(|(_, end)| end.is_none_or(|it| it <= clock::now())).collect();
         if let Some((owner, _)) = expired.first() {
@@ -296,9 +307,11 @@ fn harm_of_stop(kafka: &Kafka, id: i32, remaining: &[i32]) -> Option<String> {
     if size < 3 {
         return None;
     }
+
     if voters.contains(&id) && 2 * left(&voters) <= size {
         return Some(format!("only {} of {size} voters remain", left(&voters)));
     }
+
     let serves = kafka.image.active_broker(id).is_some();
     kafka.partitions().filter(|(_, _, it)| serves && it.isr.contains(&id)).find_map(|(topic, index, it)| {
         let count = left(&it.isr);

@@ -49,6 +49,7 @@ impl World {
         if pod["spec"]["nodeName"].is_string() || !has_claims || is_gated {
             return;
         }
+
         let machine = text(&pod["metadata"]["labels"][names::NODE]).parse::<usize>().unwrap_or(0) % MACHINES;
         let number = self.store.changes.len();
         let patch = json!({"spec": {"nodeName": format!("machine-{machine}")}, "status": {
@@ -57,6 +58,7 @@ impl World {
             "conditions": [{"type": "PodScheduled", "status": "True"}],
         }});
         let pod = self.store.patch(&pod.key, Kubernetes, &patch).unwrap();
+
         let starts_at = self.now + self.random(500, 4000);
         let uid = pod.uid().to_owned();
         let sandbox = Sandbox {
@@ -98,11 +100,13 @@ impl World {
             (sandbox.pod, sandbox.syncs_at) = (Arc::clone(&pod), self.now);
             sandbox.stops_at = sandbox.stops_at.or(pod.is_terminating().then_some(self.now + 2000));
         }
+
         if sandbox.node.is_some() && self.node(sandbox).is_none() {
             (sandbox.node, sandbox.reported, sandbox.starts_at) =
                 (None, None, self.now + self.random(500, 10_000));
             self.report(sandbox, json!({"terminated": {"exitCode": 137}}), None);
         }
+
         match sandbox.node.clone() {
             Some((cluster, id)) => self.run_process(sandbox, &cluster, id),
             None if sandbox.stops_at.is_some() => {
@@ -131,6 +135,7 @@ impl World {
             node.store_key = store_key;
             secret.into_iter().for_each(|it| node.load(it));
         }
+
         node.stopping_since = sandbox.stops_at.filter(|at| self.now >= *at);
         let is_ready = node.is_ready && node.stopping_since.is_none();
         if sandbox.reported.replace(is_ready) != Some(is_ready) {
@@ -161,6 +166,7 @@ impl World {
         if pod["spec"]["containers"][0]["image"] == MISSING_IMAGE {
             return Err(("ImagePullBackOff", String::new()));
         }
+
         let crash = |message| ("CrashLoopBackOff", message);
         let config = load_config(&pod, &map).map_err(crash)?;
         let claim = claims_of(&pod).next().map(|it| self.store.get(&pod.key.sibling(CLAIMS, it)).unwrap());
@@ -168,6 +174,7 @@ impl World {
         let volume = claim.as_ref().map_or(pod.uid(), |it| text(&it["spec"]["volumeName"]));
         self.volumes.entry(volume.to_owned()).or_insert(Volume::Empty);
         let wanted = config.cluster_id.clone().unwrap();
+
         let formats = !sandbox.is_initialized && !items(&pod["spec"]["initContainers"]).is_empty();
         sandbox.is_initialized = true;
         if formats && self.volumes[volume] == Volume::Empty {
@@ -176,6 +183,7 @@ impl World {
             let directory = self.format(&wanted, config.node_id, flag);
             self.volumes.insert(volume.to_owned(), Volume::Formatted { cluster: wanted.clone(), directory });
         }
+
         let directory = match &self.volumes[volume] {
             Volume::Formatted { cluster, directory } if *cluster == wanted => *directory,
             Volume::Formatted { .. } => return Err(crash("the volume has another cluster ID".to_owned())),
@@ -183,10 +191,12 @@ impl World {
                 return Err(crash(format!("log directory {} is not formatted", names::log_directory(0))));
             }
         };
+
         let mut node = Node::new(config, directory, self.now, &mut self.rng);
         node.load(secret);
         node.store_key = self.store_key(&pod);
         self.check_store_location(&node);
+
         sandbox.node = Some((wanted.clone(), node.id));
         let nodes = &mut self.clusters.get_mut(&wanted).unwrap().nodes;
         assert!(nodes.insert(node.id, node).is_none(), "two processes have the same node ID");
@@ -198,9 +208,11 @@ impl World {
         if !self.clusters.contains_key(cluster) {
             self.check_new_cluster(cluster);
         }
+
         let kafka = self.clusters.entry(cluster.to_owned()).or_insert_with(|| Kafka::new(cluster));
         let Some(list) = flag.strip_prefix("--initial-controllers=") else { return ids::random() };
         let directory = kafka.bootstrap(list, id);
+
         if self.ledger.formatted.contains(&directory) {
             self.violate(format!(
                 "1: voter {id} is formatted again with the directory ID that it voted with"
@@ -222,6 +234,7 @@ impl World {
         if let Some(message) = last_message {
             broker["lastState"] = json!({"terminated": {"exitCode": 1, "message": message}});
         }
+
         let has_formatted =
             sandbox.is_initialized && !items(&sandbox.pod["spec"]["initContainers"]).is_empty();
         let format = container(names::FORMAT_CONTAINER, json!({"terminated": {"exitCode": 0}}));
@@ -232,6 +245,7 @@ impl World {
             "initContainerStatuses": has_formatted.then_some([format]),
             "containerStatuses": [broker],
         }});
+
         let key: Key = sandbox.pod.key.clone();
         sandbox.pod = self.store.patch(&key, Kubernetes, &patch).unwrap();
     }

@@ -142,6 +142,7 @@ fn rsa_suites_are_no_obstacle_where_tls_12_is_disabled() {
             let kafka = world.clusters.get_mut(source::CLUSTER_ID).unwrap();
             kafka.configure(&ConfigResource::broker(1), name, Some(value.into()));
         }
+
         assert_eq!(run.findings().refusals, BTreeSet::new());
     });
 }

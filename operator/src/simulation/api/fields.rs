@@ -30,6 +30,7 @@ impl Owners {
                 return Err(field.clone());
             }
         }
+
         for field in self.applied.difference(&fields).filter(|it| !self.updated.contains(*it)) {
             remove(object, field);
         }
@@ -49,6 +50,7 @@ fn leaves(object: &Value) -> BTreeSet<String> {
             collect(value, format!("{path}/{}", key.replace('~', "~0").replace('/', "~1")), found);
         }
     }
+
     let mut found = BTreeSet::new();
     collect(object, String::new(), &mut found);
     found.retain(|it| !["/metadata/uid", "/metadata/resourceVersion"].contains(&it.as_str()));

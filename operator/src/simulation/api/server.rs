@@ -23,11 +23,13 @@ pub fn client(world: &Shared) -> kube::Client {
 async fn serve(world: Shared, request: Request<kube::client::Body>) -> Result<Response<Body>, BoxError> {
     let (parts, body) = request.into_parts();
     let body = serde_json::from_slice(&body.collect_bytes().await?).unwrap_or_default();
+
     let latency = world.lock().api_latency();
     tokio::time::sleep(Duration::from_millis(latency)).await;
     world.while_operator_runs().await;
     let response = world.lock().answer(&Call::parse(&parts), &body);
     world.while_operator_runs().await;
+
     Ok(response.unwrap_or_else(|rejection| {
         Response::builder().status(rejection.0).body(status(&rejection).to_string().into()).unwrap()
     }))
@@ -84,6 +86,7 @@ impl Call {
             term.split_once('=')
                 .is_some_and(|(path, value)| path.split('.').fold(&**object, |it, name| &it[name]) == value)
         };
+
         key.kind == wanted.kind
             && (wanted.namespace.is_empty() || key.namespace == wanted.namespace)
             && (wanted.name.is_empty() || key.name == wanted.name)
@@ -117,6 +120,7 @@ impl Watch {
             (true, true) => "MODIFIED",
             (true, false) => "DELETED",
         };
+
         let object = self.call.render(&change.after);
         drop(self.events.unbounded_send(format!("{{\"type\":\"{type_}\",\"object\":{object}}}\n")));
     }
@@ -162,6 +166,7 @@ impl Cache {
             let gone = status(&Rejection(410, "Expired", "too old resource version".to_owned()));
             return format!("{}\n", json!({"type": "ERROR", "object": gone})).into();
         }
+
         let (events, receiver) = mpsc::unbounded();
         let ends = now + call.parameter("timeoutSeconds").parse().unwrap_or(1800) * 1000;
         self.watches.push(Watch { call: call.clone(), version, ends, events });
@@ -178,6 +183,7 @@ impl World {
     fn answer(&mut self, call: &Call, body: &Value) -> Result<Response<Body>, Rejection> {
         let verb = if call.parameter("watch") == "true" { "WATCH" } else { call.method.as_str() };
         *self.requests.entry(format!("{verb} {}", call.key.kind)).or_default() += 1;
+
         let body = match call.method {
             _ if call.key.kind == super::ROUTES && self.gateway.is_crd_missing => Err(not_found(&call.key)),
             Method::GET if verb == "WATCH" => Ok(self.cache.watch(call, self.now)),
@@ -188,6 +194,7 @@ impl World {
             }
             _ => self.write_unreliably(call, body).map(|it| call.render(&it).into_owned().into()),
         };
+
         self.cache.send_events(&self.store, self.now);
         body.map(Response::new)
     }
@@ -202,6 +209,7 @@ impl World {
             }
             None => (0, Vec::from_iter(self.store.get(key))),
         };
+
         found.retain(|it| call.selects(it));
         let items = found.iter().map(|it| call.render(it)).collect::<Vec<_>>().join(",");
         match key.name.is_empty() {
@@ -215,16 +223,19 @@ impl World {
         if let Some(code) = self.faults.secret_writes_fail_with.filter(|_| call.key.kind == super::SECRETS) {
             return Err(Rejection(code, "Denied", "a policy does not allow this Secret".to_owned()));
         }
+
         let fails = self.now < self.faults.api_fails_until && self.rng.one_in(3);
         if fails && !self.rng.one_in(3) {
             return Err(Rejection(500, "InternalError", "a webhook does not respond".to_owned()));
         }
+
         let written = self.write(call, body);
         if call.key.kind != "leases" {
             let part = if call.is_status { "/status" } else { "" };
             let result = written.as_ref().map_or_else(|it| it.1, |it| summary(it, call));
             self.operator_wrote(format!("{} {}{part} {result}", call.method, call.key));
         }
+
         match fails {
             true => Err(Rejection(504, "Timeout", "the request may have been carried out".to_owned())),
             false => written,
@@ -233,6 +244,7 @@ impl World {
 
     fn write(&mut self, call: &Call, body: &Value) -> Written {
         assert!(call.parameter("dryRun").is_empty(), "dry runs are not modeled");
+
         let store = &mut self.store;
         let key = &call.key;
         let by = Actor::Operator;
@@ -259,6 +271,7 @@ impl Store {
         if !is_apply {
             self.patched_status_fields.extend(body["status"].as_object().unwrap().keys().cloned());
         }
+
         let kept = self.patched_status_fields.clone();
         self.update(key, Actor::Operator, |it| {
             require(it, &body["metadata"]);

@@ -179,6 +179,7 @@ impl Store {
             before.as_ref().map(|it| (it.value.clone(), it.owners.clone())).unwrap_or_default();
         let conflict = |field| Rejection(409, "Conflict", format!("{key}: another manager owns {field}"));
         owners.apply(&mut value, config, is_forced).map_err(conflict)?;
+
         match before {
             Some(before) => self.replace(before, value, owners, Actor::Operator),
             None if config["metadata"]["uid"].is_string() => Err(conflict("the UID".to_owned())),
@@ -192,10 +193,12 @@ impl Store {
         if before.is_terminating() {
             return Ok(before);
         }
+
         let is_graceful = key.kind == PODS && before["spec"]["nodeName"].is_string();
         if !is_graceful && items(&before["metadata"]["finalizers"]).is_empty() {
             return Ok(self.remove(before, by));
         }
+
         let grace = before["spec"]["terminationGracePeriodSeconds"].as_i64().unwrap_or_default();
         let mut value = before.value.clone();
         value["metadata"]["deletionTimestamp"] = timestamp(grace);
@@ -214,6 +217,7 @@ impl Store {
         if !key.namespace.is_empty() && self.get(&namespace).ok_or(not_found(&namespace))?.is_terminating() {
             return Err(Rejection(403, "Forbidden", format!("{namespace} is being terminated")));
         }
+
         let uid = format!("uid-{:06}", self.changes.len());
         let own = json!({"name": key.name, "uid": uid, "generation": 1, "creationTimestamp": timestamp(0)});
         json_patch::merge(&mut value["metadata"], &own);
@@ -228,6 +232,7 @@ impl Store {
             value["spec"]["clusterIP"] = json!(format!("10.96.{}.{}", number >> 8, number & 255));
         }
         self.allocate_node_ports(key, &mut value, &Value::Null);
+
         Ok(self.commit(key, value, owners, false, by))
     }
 
@@ -236,12 +241,14 @@ impl Store {
         if ["uid", "resourceVersion"].iter().any(|it| value["metadata"][it] != before["metadata"][it]) {
             return Err(Rejection(409, "Conflict", format!("{key} has been modified")));
         }
+
         self.allocate_node_ports(key, &mut value, &before);
         if value == before.value {
             let same = Arc::new(Object { key: key.clone(), value, owners, json: before.json.clone() });
             self.objects.insert(key.clone(), Arc::clone(&same));
             return Ok(same);
         }
+
         if value["spec"] != before["spec"] {
             value["metadata"]["generation"] = json!(before["metadata"]["generation"].as_i64().unwrap() + 1);
         }
@@ -253,6 +260,7 @@ impl Store {
         if key.kind != SERVICES || service["spec"]["type"] != "NodePort" {
             return;
         }
+
         for port in service["spec"]["ports"].as_array_mut().unwrap() {
             let known = items(&before["spec"]["ports"]).iter().find(|it| it["name"] == port["name"]);
             if port["nodePort"].is_null() {

@@ -18,6 +18,7 @@ pub async fn serve(peer: &Peer, stream: Box<dyn Stream>) -> io::Result<()> {
     let mut body = vec![0; length.map_or(0, |it| it.parse().unwrap())];
     stream.read_exact(&mut body).await?;
     let [method, path, ..] = head.split(' ').collect::<Vec<_>>()[..] else { return Ok(()) };
+
     peer.transmit().await;
     let now = peer.world.lock().now;
     let (status, answer) = peer.with(|kafka| kafka.answer_admin(peer.id, (method, path), &body, now));
@@ -26,6 +27,7 @@ pub async fn serve(peer: &Peer, stream: Box<dyn Stream>) -> io::Result<()> {
             .lock()
             .operator_wrote(format!("{method} {path} {}: {answer}", String::from_utf8_lossy(&body)));
     }
+
     peer.transmit().await;
     let answer = answer.to_string();
     let response = format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\n\r\n{answer}", answer.len());
@@ -74,6 +76,7 @@ impl Kafka {
         let lagging = self.lagging(id);
         let found = usize::from(node.epoch.is_some());
         let open_for_ms = now.checked_sub(node.recovered_at).filter(|_| found > 0);
+
         CaughtUp {
             caught_up: node.is_ready && lagging.is_empty(),
             logs: node

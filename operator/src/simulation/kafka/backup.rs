@@ -47,6 +47,7 @@ impl World {
     /// Takes the next step of a cluster's restore. As with real brokers, the topics appear before the users.
     pub fn run_restore(&mut self) {
         let Some((id, point)) = self.due_restore() else { return };
+
         let kafka = self.clusters.get_mut(&id).unwrap();
         if !kafka.image.configs.is_restored() {
             kafka.begin_restore(&point, &mut self.rng);

@@ -94,10 +94,12 @@ impl Kafka {
                 VoterEndpoint { name: "CONTROLLER".into(), host: host.into(), port: port.parse().unwrap() };
             Voter::standalone(id.parse().unwrap(), directory.parse().unwrap(), vec![endpoint])
         };
+
         let mut all = list.split(',').map(voter);
         let first = VoterSet::of_one(all.next().unwrap());
         let voters = all.fold(first, VoterSet::with);
         let directory = voters.get(id).unwrap().directory_id;
+
         if self.voters.is_none() {
             self.set_voters(voters);
         }
@@ -110,6 +112,7 @@ impl Kafka {
         for node in self.nodes.values_mut().filter(|it| !it.config.roles.broker) {
             node.is_ready = is_led;
         }
+
         if is_led {
             self.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.heartbeat(id, now));
             let brokers = self.image.cluster.brokers.values();
@@ -117,6 +120,7 @@ impl Kafka {
                 brokers.filter(|it| !it.fenced && self.broker(it.id).is_none()).map(|it| it.id).collect();
             // The session times out after a few seconds.
             silent.into_iter().filter(|_| rng.one_in(4)).for_each(|id| self.change_broker(id, 1, 0));
+
             if !self.awaits_restore() {
                 self.create_internal_topics(rng);
             }
@@ -125,6 +129,7 @@ impl Kafka {
             self.observe_permits(now);
             self.run_backup();
         }
+
         self.nodes.retain(|_, node| node.stopping_since.is_none_or(|since| now < since + 1500));
     }
 
@@ -214,6 +219,7 @@ impl Kafka {
             log_dirs: vec![node.directory],
             ..Default::default()
         };
+
         if self.image.broker(id).is_some_and(|it| it.log_dirs != record.log_dirs) {
             self.replace_directory(id);
         }

@@ -69,6 +69,7 @@ pub async fn connect_admin(
 ) -> io::Result<(Box<dyn Stream>, Option<CertificateDer<'static>>)> {
     let (peer, _) = reach(world, &address).await?;
     let server = peer.with(|kafka| kafka.nodes[&peer.id].identity.clone()).ok_or(ErrorKind::NotFound)?.0;
+
     let attempt = Handshake { client, server, name, hour: unix_time().as_secs() / 3600 };
     let last = peer.with(|kafka| kafka.nodes[&peer.id].last_handshake.clone());
     let shown = match last.filter(|it| it.0 == attempt) {
@@ -78,6 +79,7 @@ pub async fn connect_admin(
             peer.with(|kafka| kafka.nodes.get_mut(&peer.id).unwrap().last_handshake = last);
         }),
     };
+
     let is_authenticated = shown.is_some();
     let stream = open(&peer.clone(), move |stream| async move {
         match is_authenticated {
@@ -104,6 +106,7 @@ impl Handshake {
         let server = ServerConnection::new(Arc::new(self.server.server(unix_time()).ok()?)).ok()?;
         let mut client = Connection::from(client);
         let mut server = Connection::from(server);
+
         while client.is_handshaking() || server.is_handshaking() {
             deliver(&mut client, &mut server)?;
             deliver(&mut server, &mut client)?;
@@ -117,6 +120,7 @@ fn deliver(from: &mut Connection, to: &mut Connection) -> Option<()> {
     while from.wants_write() {
         from.write_tls(&mut bytes).ok()?;
     }
+
     let mut rest = bytes.as_slice();
     while !rest.is_empty() {
         to.read_tls(&mut rest).ok()?;
@@ -142,6 +146,7 @@ where
     let (client, server) = tokio::io::duplex(1 << 16);
     let exited = peer.with(|kafka| kafka.nodes[&peer.id].exited.clone());
     let serving = Box::pin(serve(server));
+
     tokio::spawn(async move {
         tokio::select! {
             biased;
@@ -159,6 +164,7 @@ async fn accept(peer: &Peer, is_admin: bool, mut stream: DuplexStream) -> io::Re
     if first != HELLO {
         return if is_admin { Ok(()) } else { requests::serve(peer, Box::new(stream), false).await };
     }
+
     let (identity, _) =
         peer.with(|kafka| kafka.nodes[&peer.id].identity.clone()).ok_or(ErrorKind::NotFound)?;
     let mut config = if is_admin { identity.server(unix_time()) } else { identity.listener() }.unwrap();
@@ -196,6 +202,7 @@ impl World {
             }
             _ => self.sandboxes.values().filter(|it| it.pod["status"]["podIP"] == host).collect(),
         };
+
         let sandbox = endpoints.get(self.rng.below(endpoints.len()))?;
         self.node(sandbox).filter(|node| node.listens_on(port)).and(sandbox.node.clone())
     }

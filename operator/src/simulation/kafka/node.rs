@@ -61,6 +61,7 @@ impl Node {
         };
         let bound = config.listeners.iter().map(|it| &it.name);
         let recovered_at = now + 500 + rng.next_u64() % 4000;
+
         Self {
             id: config.node_id,
             directory,
@@ -91,6 +92,7 @@ impl Node {
         if self.secret.replace(Arc::clone(&mounted)).is_some_and(|it| Arc::ptr_eq(&it, &mounted)) {
             return;
         }
+
         let secret = mounted.secret();
         let file = |name| text(&secret, name).unwrap_or_default();
         let [certificate, key, trusted] =
@@ -100,10 +102,12 @@ impl Node {
         {
             self.identity = Some((identity, Facts::read(certificate).unwrap().not_after));
         }
+
         let mut revocations = self.access.revocations.clone().unwrap_or_default();
         if let Some(list) = text(&secret, REVOCATION_FILE) {
             (self.revoked, revocations) = (RevocationList::parse(list).0, fingerprint(list.as_bytes()));
         }
+
         let security = file(names::SECURITY_FILE).as_bytes();
         match self.initial.with_security(security, &Nothing) {
             Ok(config) => {
@@ -134,6 +138,7 @@ impl Node {
                 _ => config.authorizer.as_ref().is_some_and(|it| !it.is_trial && !it.allows_without_acls),
             };
         };
+
         let name = ListenerName::new(listener);
         match what {
             _ if config.listeners.iter().all(|it| it.name != name) => true,

@@ -36,6 +36,7 @@ impl Kafka {
             Some(_) => StoreState::Fenced,
             None => StoreState::Ready,
         };
+
         let message = format!("{state:?}");
         let remote_bytes = store.uploaded_to.is_some().into();
         TieringReport { state, message, remote_bytes, takeover: store.foreign_claim, ..Default::default() }
@@ -53,6 +54,7 @@ impl Kafka {
         let config = &node.config.remote_storage;
         let replicas = config.metadata_replication_factor.try_into().ok();
         let min_isr = config.metadata_min_isr;
+
         // During the rolling restart that enables tiering, a node may still start without it.
         let is_rolled_out = self.nodes.len() == self.image.cluster.brokers.len()
             && self.nodes.values().all(|it| self.store_report(it).state == StoreState::Ready);
@@ -61,9 +63,11 @@ impl Kafka {
         } else if is_rolled_out && self.object_store.uploaded_to.is_none() {
             self.object_store.uploaded_to = node.store_location();
         }
+
         let takeover =
             self.image.configs.default_broker().get("ottla.remote.takeover").map(|it| it.parse().unwrap());
         self.object_store.foreign_claim.take_if(|it| Some(*it) == takeover);
+
         for name in INTERNAL_TOPICS {
             if self.create_topic(name, 1, replicas, rng).is_ok() {
                 self.configure(

@@ -46,6 +46,7 @@ impl Kafka {
         if replicas > self.image.cluster.brokers.len() || self.serving().next().is_none() {
             return Err(ErrorCode::InvalidReplicationFactor);
         }
+
         let topic_id = ids::random();
         self.append(TopicRecord { name: name.into(), topic_id, ..Default::default() });
         (0..partitions).for_each(|index| self.place(topic_id, index, replicas, rng));
@@ -73,6 +74,7 @@ impl Kafka {
         replicas.rotate_left(first);
         replicas.sort_by_key(|id| !is_active(id));
         replicas.truncate(count);
+
         let isr: Vec<_> = replicas.iter().copied().filter(is_active).collect();
         let leader = isr.first().copied().unwrap_or(-1);
         self.append(PartitionRecord { partition_id, topic_id, replicas, isr, leader, ..Default::default() });
@@ -89,6 +91,7 @@ impl Kafka {
                 if is_offsets { config.offsets.replication_factor } else { transactions.replication_factor };
             let replicas = usize::try_from(replicas).unwrap();
             let min_isr = transactions.min_isr.to_string();
+
             if self.serving().count() >= replicas
                 && self.create_topic(name, 2, Some(replicas), rng).is_ok()
                 && !is_offsets
@@ -114,6 +117,7 @@ impl Kafka {
         if next.directories.contains(&directory_id::LOST) {
             return next;
         }
+
         // The last replica in the ISR stays there, since only it is known to have every record.
         if next.isr.iter().any(is_active) {
             next.isr.retain(is_active);
@@ -121,6 +125,7 @@ impl Kafka {
         if !(is_active(&next.leader) && next.isr.contains(&next.leader)) {
             next.leader = next.isr.iter().copied().find(is_active).unwrap_or(-1);
         }
+
         for id in partition.replicas.iter().filter(|id| !partition.isr.contains(id) && is_active(id)) {
             let has_caught_up = self.broker(*id).is_some_and(|it| now >= it.caught_up_at);
             if self.broker(next.leader).is_some()
@@ -130,6 +135,7 @@ impl Kafka {
                 next.isr.push(*id);
             }
         }
+
         let stays = |id: &i32| !partition.removing_replicas.contains(id);
         let target: Vec<_> = next.replicas.iter().copied().filter(stays).collect();
         let isr: Vec<_> = next.isr.iter().copied().filter(stays).collect();
@@ -168,6 +174,7 @@ impl Kafka {
         if target.iter().any(|id| self.image.broker(*id).is_none()) {
             return Err(ErrorCode::InvalidReplicaAssignment);
         }
+
         (next.adding_replicas, next.removing_replicas) =
             (without(&target, &original), without(&original, &target));
         next.replicas = [target, next.removing_replicas.clone()].concat();
@@ -175,6 +182,7 @@ impl Kafka {
         if !next.isr.contains(&next.leader) {
             next.leader = -1;
         }
+
         self.put(self.image.topics.by_name(topic).unwrap().id, index, next);
         Ok(())
     }

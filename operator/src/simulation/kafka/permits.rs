@@ -29,6 +29,7 @@ impl Kafka {
         if self.image.active_broker(node).is_none() && !self.live_voters().contains(&node) {
             return Permit::NotNeeded;
         }
+
         let brokers = &self.image.cluster.brokers;
         let stopped = brokers.values().filter(|it| it.in_controlled_shutdown).map(|it| it.id);
         let away: BTreeSet<_> =
@@ -42,6 +43,7 @@ impl Kafka {
         if !blockers.is_empty() {
             return Permit::Refused { count: blockers.len(), blockers };
         }
+
         self.permits.granted.insert(node, (now + LEASE, self.nodes.get(&node).map_or(0, |it| it.started)));
         Permit::Granted { for_ms: LEASE, cost }
     }
@@ -53,6 +55,7 @@ impl Kafka {
         let mut cost = Cost::default();
         let stays = |id: &i32| *id != node && !away.contains(id);
         let serves = self.image.active_broker(node).is_some();
+
         for (topic, index, it) in self.partitions().filter(|(_, _, it)| serves && it.isr.contains(&node)) {
             let partition = format!("{}-{index}", topic.name);
             let min_isr = self.min_isr(&topic.name, it);
@@ -63,6 +66,7 @@ impl Kafka {
                 blockers.push(Blocker::BelowMinIsr { partition, in_sync, min_isr });
             }
         }
+
         let live = self.live_voters();
         let all = self.voter_count();
         let voters: Vec<_> = live.iter().copied().filter(stays).collect();

@@ -57,10 +57,12 @@ pub async fn serve(peer: &Peer, mut stream: Box<dyn Stream>, is_tls: bool) -> io
         let key = ApiKey::try_from(header.request_api_key).unwrap();
         let frame =
             Frame { version: header.request_api_version, correlation_id: header.correlation_id, body };
+
         peer.with(|kafka| kafka.plaintext_requests += usize::from(!is_tls));
         if !is_tls && peer.with(|kafka| kafka.nodes[&peer.id].enforces("nodes")) {
             return Ok(());
         }
+
         if key == ApiKey::Fetch {
             await_records(peer, &frame.decode()).await;
         }
@@ -71,6 +73,7 @@ pub async fn serve(peer: &Peer, mut stream: Box<dyn Stream>, is_tls: bool) -> io
             tokio::time::sleep(Duration::from_secs(3)).await;
             return Ok(());
         };
+
         peer.world.while_operator_runs().await;
         stream.write_all(&answer).await?;
         // TLS holds back what does not fit into the stream's buffer.
@@ -192,6 +195,7 @@ impl Kafka {
         if request.cluster_id.as_ref() != Some(&self.image.cluster_id) {
             return message!(FetchResponse { error_code: ErrorCode::InconsistentClusterId.code() });
         }
+
         let leader_id = self.leader.unwrap_or(-1);
         let current_leader = message!(fetch_response::LeaderIdAndEpoch { leader_id, leader_epoch: EPOCH });
         let mut partition =
@@ -202,6 +206,7 @@ impl Kafka {
         } else {
             partition.error_code = ErrorCode::NotLeaderOrFollower.code();
         }
+
         let endpoint = |it: &VoterEndpoint| {
             message!(fetch_response::NodeEndpoint {
                 node_id: leader_id,
@@ -233,6 +238,7 @@ impl Kafka {
                 last_caught_up_timestamp: at
             })
         };
+
         let observers = self
             .nodes
             .values()
@@ -257,6 +263,7 @@ impl Kafka {
         }
         let node = self.nodes.get(&id).filter(|it| it.directory == directory && it.config.roles.controller);
         node.ok_or(ErrorCode::RequestTimedOut)?;
+
         let listener = &request.listeners[0];
         let endpoint =
             VoterEndpoint { name: listener.name.clone(), host: listener.host.clone(), port: listener.port };
@@ -289,6 +296,7 @@ impl Kafka {
                 true => Err(ErrorCode::InvalidConfig),
                 false => self.create_topic(&topic.name, topic.num_partitions.max(1), replicas, rng),
             };
+
             for config in topic.configs.into_iter().filter(|_| result.is_ok()) {
                 self.configure(&ConfigResource::topic(topic.name.clone()), &config.name, config.value);
             }
@@ -314,9 +322,11 @@ impl Kafka {
             if self.serving().next().is_none() {
                 return Err(ErrorCode::InvalidReplicationFactor);
             }
+
             (present..count).for_each(|index| self.place(topic.id, index, replicas, rng));
             if count > present { Ok(()) } else { Err(ErrorCode::InvalidPartitions) }
         };
+
         let results = request.topics.into_iter().map(|it| {
             message!(create_partitions_response::CreatePartitionsTopicResult {
                 error_code: code(grow(&it.name, it.count)),
@@ -376,6 +386,7 @@ impl Kafka {
             let is_asked = |key: &&keys::Key| {
                 asked.configuration_keys.as_ref().is_none_or(|all| all.iter().any(|it| **it == *key.name))
             };
+
             let configs = keys::all(scope).filter(is_asked).map(|key| {
                 let value = self.image.configs.get(&resource).and_then(|it| it.get(key.name)).cloned();
                 let config_source = if value.is_some() { source } else { 5 };
@@ -406,6 +417,7 @@ impl Kafka {
                 resource_type::GROUP => false,
                 _ => validate_broker_config(key, value, scope).is_err(),
             };
+
             let result = if is_topic && self.image.topics.by_name(&resource.name).is_none() {
                 Err(ErrorCode::UnknownTopicOrPartition)
             } else if asked
@@ -418,6 +430,7 @@ impl Kafka {
                 asked.configs.into_iter().for_each(|it| self.configure(&resource, &it.name, it.value));
                 Ok(())
             };
+
             message!(incremental_alter_configs_response::AlterConfigsResourceResponse {
                 error_code: code(result),
                 resource_type: resource.resource_type,

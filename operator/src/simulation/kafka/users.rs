@@ -85,6 +85,7 @@ impl Kafka {
                 error_code: code(result)
             }));
         };
+
         for it in request.deletions {
             let found = self.image.security.scram.get(&(it.mechanism, it.name.clone())).map(drop);
             if found.is_some() {
@@ -95,6 +96,7 @@ impl Kafka {
             }
             done(it.name, found.ok_or(ErrorCode::ResourceNotFound));
         }
+
         for it in request.upsertions {
             let algorithm = if it.mechanism == 1 { hmac::HMAC_SHA256 } else { hmac::HMAC_SHA512 };
             let sign = |text: &[u8]| hmac::sign(&hmac::Key::new(algorithm, &it.salted_password), text);
@@ -110,6 +112,7 @@ impl Kafka {
             });
             done(it.name, Ok(()));
         }
+
         message!(AlterUserScramCredentialsResponse { results })
     }
 

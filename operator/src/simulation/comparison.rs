@@ -49,20 +49,22 @@ impl Recorder {
     fn record(&mut self, step: &str, world: &World) -> Value {
         let mut deleted = Vec::new();
         let mut applied = Vec::new();
-        for change in world.store.changes[self.version..].iter().filter(|it| it.by == Actor::User) {
-            let it = &change.after;
-            if change.is_removed || it.is_terminating() {
-                deleted.push(it.key.to_string());
-            } else if RESOURCES.contains(&it.key.kind.as_str()) {
-                applied.push(json!({"kind": it["kind"], "name": it.key.name, "spec": it["spec"]}));
+        for change in world.store.changes[self.version..].iter().filter(|change| change.by == Actor::User) {
+            let changed = &change.after;
+            if change.is_removed || changed.is_terminating() {
+                deleted.push(changed.key.to_string());
+            } else if RESOURCES.contains(&changed.key.kind.as_str()) {
+                applied.push(
+                    json!({"kind": changed["kind"], "name": changed.key.name, "spec": changed["spec"]}),
+                );
             }
         }
 
-        let is_child = |it: &Object| it["metadata"]["labels"][names::CLUSTER].is_string();
+        let is_child = |object: &Object| object["metadata"]["labels"][names::CLUSTER].is_string();
         let list = |kind: &str| world.store.list(kind, NAMESPACE);
-        let children = CHILDREN.into_iter().flat_map(list).filter(|it| is_child(it));
+        let children = CHILDREN.into_iter().flat_map(list).filter(|object| is_child(object));
         let all = RESOURCES.into_iter().flat_map(list).chain(children);
-        let after: BTreeSet<_> = all.map(|it| self.describe(&it)).collect();
+        let after: BTreeSet<_> = all.map(|object| self.describe(&object)).collect();
         let before = std::mem::replace(&mut self.objects, after.clone());
         self.version = world.store.changes.len();
 
@@ -77,11 +79,12 @@ impl Recorder {
 
         let mut facts = vec![format!("{} #{}", object.key, uids.len())];
         let owners = items(&object["metadata"]["ownerReferences"]).iter();
-        facts.extend(owners.map(|it| format!("owner={}", text(&it["kind"]))));
-        facts.extend(object["spec"]["replicas"].as_i64().map(|it| format!("replicas={it}")));
-        facts.extend(object["data"].as_object().into_iter().flat_map(|it| it.keys().cloned()));
+        facts.extend(owners.map(|owner| format!("owner={}", text(&owner["kind"]))));
+        facts.extend(object["spec"]["replicas"].as_i64().map(|count| format!("replicas={count}")));
+        facts.extend(object["data"].as_object().into_iter().flat_map(|data| data.keys().cloned()));
         for type_ in ["Ready", "Progressing", "Degraded"] {
-            facts.extend(object.condition(type_)["status"].as_str().map(|it| format!("{type_}={it}")));
+            facts
+                .extend(object.condition(type_)["status"].as_str().map(|status| format!("{type_}={status}")));
         }
 
         facts[1..].sort();
@@ -94,13 +97,13 @@ fn record(history: &History) -> Vec<Value> {
     let mut recorder = Recorder::default();
     let steps = [None].into_iter().chain(history.steps.iter().map(Some));
     let play = |step: Option<&Step>| {
-        step.into_iter().for_each(|it| player.take(*it).unwrap());
+        step.into_iter().for_each(|step| player.take(*step).unwrap());
         // A resource that was still terminating has to be applied again.
         for _ in 0..2 {
             player.apply();
             player.harness.run_for(200).unwrap();
         }
-        let name = step.map_or("Create".to_owned(), |it| format!("{it:?}"));
+        let name = step.map_or("Create".to_owned(), |step| format!("{step:?}"));
         recorder.record(&name, &player.harness.world.lock())
     };
 

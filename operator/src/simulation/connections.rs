@@ -100,7 +100,7 @@ fn restart_operator(player: &mut Player, source: Source) {
 fn replace_certificate(player: &Player, identity: Option<Identity>) {
     with_kafka(player, |kafka| {
         let node = kafka.nodes.values_mut().next().unwrap();
-        node.identity = identity.map(|it| (it, Timestamp::MAX));
+        node.identity = identity.map(|identity| (identity, Timestamp::MAX));
         std::mem::take(&mut node.exited).cancel();
     });
 }

@@ -12,14 +12,17 @@ use std::collections::BTreeSet;
 impl World {
     /// Runs the controllers for the namespaces in which something changed.
     pub fn run_controllers(&mut self) {
-        let changes = self.store.changes[self.controlled..].iter().filter(|it| it.after.key.kind != "leases");
-        let has_orphans = changes.clone().any(|it| it.is_removed || has_absent_owner(self, &it.after));
-        let namespaces: BTreeSet<_> = changes.map(|it| it.after.key.namespace.clone()).collect();
+        let changes =
+            self.store.changes[self.controlled..].iter().filter(|change| change.after.key.kind != "leases");
+        let has_orphans =
+            changes.clone().any(|change| change.is_removed || has_absent_owner(self, &change.after));
+        let namespaces: BTreeSet<_> = changes.map(|change| change.after.key.namespace.clone()).collect();
         self.controlled = self.store.changes.len();
 
         if has_orphans {
-            let orphans: Vec<_> = self.store.all().filter(|it| has_absent_owner(self, it)).cloned().collect();
-            orphans.iter().for_each(|it| drop(self.store.delete(&it.key, Kubernetes)));
+            let orphans: Vec<_> =
+                self.store.all().filter(|object| has_absent_owner(self, object)).cloned().collect();
+            orphans.iter().for_each(|orphan| drop(self.store.delete(&orphan.key, Kubernetes)));
         }
 
         for namespace in namespaces {
@@ -28,15 +31,16 @@ impl World {
             self.store.list(PODS, &namespace).iter().for_each(|pod| self.schedule(pod));
         }
 
-        for namespace in self.store.list(NAMESPACES, "").iter().filter(|it| it.is_terminating()) {
+        for namespace in self.store.list(NAMESPACES, "").iter().filter(|namespace| namespace.is_terminating())
+        {
             self.empty_namespace(namespace);
         }
     }
 
     /// Deletes the objects of one random kind per tick.
     fn empty_namespace(&mut self, namespace: &Object) {
-        let inside = self.store.all().filter(|it| it.key.namespace == namespace.key.name);
-        let kinds: Vec<_> = inside.map(|it| it.key.kind.clone()).collect();
+        let inside = self.store.all().filter(|object| object.key.namespace == namespace.key.name);
+        let kinds: Vec<_> = inside.map(|object| object.key.kind.clone()).collect();
         let Some(kind) = kinds.get(self.rng.below(kinds.len())) else {
             return drop(self.store.patch(
                 &namespace.key,
@@ -54,7 +58,7 @@ impl World {
         let patch = if claim.is_terminating() {
             let pods = self.store.list(PODS, &claim.key.namespace);
             let mounts = |pod: &Object| {
-                pod["spec"]["nodeName"].is_string() && claims_of(pod).any(|it| it == claim.key.name)
+                pod["spec"]["nodeName"].is_string() && claims_of(pod).any(|name| name == claim.key.name)
             };
             if pods.iter().any(|pod| mounts(pod)) {
                 return;
@@ -105,7 +109,9 @@ impl World {
 
 /// The names of the PVCs that a pod mounts.
 pub fn claims_of(pod: &Object) -> impl Iterator<Item = &str> {
-    items(&pod["spec"]["volumes"]).iter().filter_map(|it| it["persistentVolumeClaim"]["claimName"].as_str())
+    items(&pod["spec"]["volumes"])
+        .iter()
+        .filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
 }
 
 fn has_absent_owner(world: &World, object: &Object) -> bool {
@@ -113,7 +119,7 @@ fn has_absent_owner(world: &World, object: &Object) -> bool {
     let is_absent = |owner: &serde_json::Value| {
         let key =
             object.key.sibling(&format!("{}s", text(&owner["kind"]).to_lowercase()), text(&owner["name"]));
-        world.store.get(&key).is_none_or(|it| owner["uid"] != it.uid())
+        world.store.get(&key).is_none_or(|stored| owner["uid"] != stored.uid())
     };
     !owners.is_empty() && owners.iter().all(is_absent)
 }

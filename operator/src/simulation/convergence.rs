@@ -37,7 +37,8 @@ impl Player {
             }
         }
 
-        check(&self.harness.world.lock()).map_err(|why| format!("5: after {CONVERGENCE_TIMEOUT} s, {why}"))
+        check(&self.harness.world.lock())
+            .map_err(|reason| format!("5: after {CONVERGENCE_TIMEOUT} s, {reason}"))
     }
 
     /// Lets the operator accept the wanted spec, then replaces it by an invalid one with other settings.
@@ -49,8 +50,8 @@ impl Player {
             let record = world.store.get(&key(CONFIG_MAPS, &names::last_valid_spec(CLUSTER)));
             // A restored record can have the same generation.
             ensure(
-                record.is_some_and(|it| {
-                    it["data"]["generation"] == generation && it["data"]["uid"] == cluster.uid()
+                record.is_some_and(|record| {
+                    record["data"]["generation"] == generation && record["data"]["uid"] == cluster.uid()
                 }),
                 "a valid spec is not accepted",
             )
@@ -78,7 +79,7 @@ pub fn check_ready(world: &World, kind: &str, name: &str) -> Verdict {
     let object = world
         .store
         .get(&key(kind, name))
-        .filter(|it| !it.is_terminating())
+        .filter(|object| !object.is_terminating())
         .ok_or(format!("{name} is missing"))?;
     let ready = object.condition("Ready");
     let is_current = ready["observedGeneration"] == object["metadata"]["generation"];
@@ -119,8 +120,8 @@ impl Wanted {
         for node in kafka.nodes.values() {
             let is_current = node.config.settings.text(STATIC) == Some(self.spec.static_setting().as_str());
             ensure(is_current, format!("node {} has an old {STATIC}", node.id))?;
-            let is_secured =
-                ["internal.tls", "internal.authentication", "authorization"].map(|it| node.enforces(it));
+            let is_secured = ["internal.tls", "internal.authentication", "authorization"]
+                .map(|setting| node.enforces(setting));
             ensure(
                 is_secured == [self.spec.is_secured; 3],
                 format!("node {} enforces {is_secured:?}", node.id),
@@ -136,17 +137,22 @@ impl Wanted {
     fn check_topics(&self, world: &World, kafka: &Kafka) -> Verdict {
         for (name, count) in &self.topics {
             check_ready(world, TOPICS, name)?;
-            let found = kafka.image.topics.by_name(name).map(|it| it.partitions.len());
+            let found = kafka.image.topics.by_name(name).map(|topic| topic.partitions.len());
             ensure(found == Some(*count), format!("topic {name} has {found:?} partitions"))?;
         }
 
         let replicas = self.spec.replicas.min(3);
-        for (topic, index, it) in kafka.partitions() {
-            let is_small = topic.name.starts_with("__") && it.replicas.len() < replicas;
-            let is_settled = it.leader >= 0 && it.isr.len() == it.replicas.len() && !it.is_reassigning();
+        for (topic, index, partition) in kafka.partitions() {
+            let is_small = topic.name.starts_with("__") && partition.replicas.len() < replicas;
+            let is_settled = partition.leader >= 0
+                && partition.isr.len() == partition.replicas.len()
+                && !partition.is_reassigning();
             ensure(
                 is_settled && !is_small,
-                format!("{}-{index} has replicas {:?} and ISR {:?}", topic.name, it.replicas, it.isr),
+                format!(
+                    "{}-{index} has replicas {:?} and ISR {:?}",
+                    topic.name, partition.replicas, partition.isr
+                ),
             )?;
         }
 
@@ -170,10 +176,11 @@ fn check_user(world: &World, kafka: &Kafka, name: &str) -> Verdict {
     let secret = world.store.get(&key(SECRETS, name)).ok_or(format!("user {name} has no Secret"))?.secret();
     let stored = kafka.image.security.scram.get(&(Mechanism::Sha512.code(), name.into()));
     let password = certificates::text(&secret, "password");
-    let can_log_in =
-        password.is_none_or(|password| stored.is_some_and(|it| Mechanism::Sha512.is_of(it, password)));
+    let can_log_in = password.is_none_or(|password| {
+        stored.is_some_and(|credential| Mechanism::Sha512.is_of(credential, password))
+    });
     let certificate = certificates::text(&secret, "user.crt");
-    let is_accepted = certificate.is_none_or(|it| kafka.nodes.values().all(|node| node.accepts(it)));
+    let is_accepted = certificate.is_none_or(|pem| kafka.nodes.values().all(|node| node.accepts(pem)));
 
     ensure(can_log_in && is_accepted && has_access(kafka, name), format!("user {name} has no access"))
 }

@@ -32,7 +32,7 @@ impl Player {
     /// Checks how many Kafka clusters have existed, and whether a loss of data was reported.
     fn expect_clusters(&self, count: usize, is_loss_reported: bool) -> Verdict {
         let world = self.harness.world.lock();
-        let found = (world.clusters.len(), world.trace.iter().any(|it| it.contains("EphemeralDataLost")));
+        let found = (world.clusters.len(), world.trace.iter().any(|line| line.contains("EphemeralDataLost")));
         ensure(found == (count, is_loss_reported), format!("clusters and reported loss are {found:?}"))?;
         let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
         ensure(

@@ -24,14 +24,15 @@ fn a_hundred_idle_clusters_with_5000_users_cause_fewer_than_two_requests_per_sec
         (0..clusters).for_each(|index| create_tenant(&harness, &format!("tenant-{index}")));
         (clusters..TENANTS).for_each(|index| create_placeholder(&harness, &format!("placeholder-{index}")));
 
-        let is_silent = |world: &super::world::World| {
+        let is_idle = |world: &super::world::World| {
             let mut all = [CLUSTERS, USERS].into_iter().flat_map(|kind| world.store.list(kind, ""));
             ensure(
-                world.now > world.last_write.0 + 30_000 && all.all(|it| it.is_ready() || it.is_terminating()),
+                world.now > world.last_write.0 + 30_000
+                    && all.all(|object| object.is_ready() || object.is_terminating()),
                 "it is not idle",
             )
         };
-        harness.run_until(900, is_silent).unwrap();
+        harness.run_until(900, is_idle).unwrap();
 
         harness.world.lock().requests.clear();
         harness.run_for(SECONDS.into()).unwrap();

@@ -12,7 +12,8 @@ const SEEDS: u64 = 1000;
 /// Plays random histories until one violates an invariant with the `expected` message. To save time, it skips
 /// those that cannot trigger the bug.
 fn assert_found(bug: Bug, expected: &str, can_trigger: impl Fn(&History) -> bool) {
-    let candidates = (0..SEEDS).map(|seed| (seed, History::generate(seed))).filter(|(_, it)| can_trigger(it));
+    let candidates =
+        (0..SEEDS).map(|seed| (seed, History::generate(seed))).filter(|(_, history)| can_trigger(history));
     for (seed, history) in candidates {
         let failure = run(seed, &history, Some(bug)).err().unwrap_or_default();
         let violation = failure.lines().next().unwrap_or("passes");
@@ -35,55 +36,56 @@ macro_rules! has {
 
 #[test]
 fn the_search_finds_a_topic_that_a_restore_deletes() {
-    assert_found(Bug::RestoreDeletesTopic, "1: topic", |it| has!(it, Step::RestoreWithoutTopic(_)));
+    assert_found(Bug::RestoreDeletesTopic, "1: topic", |history| has!(history, Step::RestoreWithoutTopic(_)));
 }
 
 #[test]
 fn the_search_finds_an_operator_that_is_stuck_after_a_restart() {
-    assert_found(Bug::CertificateLoadedLate, "ConfigurationUnchecked", |it| {
+    assert_found(Bug::CertificateLoadedLate, "ConfigurationUnchecked", |history| {
         let edits_while_down =
             |pair: &[Step]| matches!(pair, [Step::Crash { after_writes: 0, .. }, Step::EditStatic]);
-        it.is_secured && it.steps.windows(2).any(edits_while_down)
+        history.is_secured && history.steps.windows(2).any(edits_while_down)
     });
 }
 
 #[test]
 fn the_search_finds_certificates_that_expire_under_an_invalid_spec() {
-    assert_found(Bug::InvalidSpecStopsRenewal, "3: the certificate", |it| {
-        let toggles = it.steps.iter().filter(|step| matches!(step, Step::ToggleTypo)).count();
-        toggles == 1 && has!(it, Step::ToggleTypo, Step::Age { days: 90.. })
+    assert_found(Bug::InvalidSpecStopsRenewal, "3: the certificate", |history| {
+        let toggles = history.steps.iter().filter(|step| matches!(step, Step::ToggleTypo)).count();
+        toggles == 1 && has!(history, Step::ToggleTypo, Step::Age { days: 90.. })
     });
 }
 
 #[test]
 fn the_search_finds_a_replaced_ca() {
-    assert_found(Bug::CaDeletedWithCluster, "1: the key", |it| has!(it, Step::Reapply));
+    assert_found(Bug::CaDeletedWithCluster, "1: the key", |history| has!(history, Step::Reapply));
 }
 
 #[test]
 fn the_search_finds_a_deleted_user_that_keeps_access() {
-    assert_found(Bug::DeletedUserForgotten, "3: the deleted user", |it| {
-        it.is_secured && has!(it, Step::ReapplyWithoutUser(_))
+    assert_found(Bug::DeletedUserForgotten, "3: the deleted user", |history| {
+        history.is_secured && has!(history, Step::ReapplyWithoutUser(_))
     });
 }
 
 #[test]
 fn the_search_finds_defaults_that_ignore_scaling() {
-    assert_found(Bug::DefaultsIgnoreScaling, "default replication factor", |it| {
-        it.replicas == 1 && has!(it, Step::Scale(_), Step::Settle)
+    assert_found(Bug::DefaultsIgnoreScaling, "default replication factor", |history| {
+        history.replicas == 1 && has!(history, Step::Scale(_), Step::Settle)
     });
 }
 
 #[test]
 fn the_search_finds_a_ready_cluster_without_brokers() {
-    assert_found(Bug::ReadyWithoutBrokers, "4: Ready", |it| {
-        it.replicas > 1 && has!(it, Step::ToggleHibernation, Step::EditStatic, Step::ToggleHibernation)
+    assert_found(Bug::ReadyWithoutBrokers, "4: Ready", |history| {
+        history.replicas > 1
+            && has!(history, Step::ToggleHibernation, Step::EditStatic, Step::ToggleHibernation)
     });
 }
 
 #[test]
 fn the_search_finds_an_unsafe_restart() {
-    assert_found(Bug::UncheckedRestart, "2: the operator stops", |it| {
-        it.replicas > 1 && has!(it, Step::EditStatic)
+    assert_found(Bug::UncheckedRestart, "2: the operator stops", |history| {
+        history.replicas > 1 && has!(history, Step::EditStatic)
     });
 }

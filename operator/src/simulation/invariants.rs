@@ -62,7 +62,7 @@ impl World {
 
     /// The first volume is being formatted with this cluster ID.
     pub fn check_new_cluster(&mut self, id: &str) {
-        if !self.ledger.has_lost_namespace && self.store.all().any(|it| it.key.kind == CLAIMS) {
+        if !self.ledger.has_lost_namespace && self.store.all().any(|object| object.key.kind == CLAIMS) {
             return;
         }
         if self.pods_with_data() > 0 {
@@ -73,24 +73,28 @@ impl World {
 
     fn pods_with_data(&self) -> usize {
         let pods = self.store.list(PODS, NAMESPACE);
-        pods.iter().filter(|it| self.volumes.get(it.uid()).is_some_and(|it| *it != Volume::Empty)).count()
+        pods.iter()
+            .filter(|pod| self.volumes.get(pod.uid()).is_some_and(|volume| *volume != Volume::Empty))
+            .count()
     }
 
     pub fn check_changes(&mut self) {
         let changes = self.store.changes[self.ledger.checked..].to_vec();
         self.ledger.checked = self.store.changes.len();
 
-        for change in changes.iter().filter(|it| it.after.key.namespace == NAMESPACE) {
+        for change in changes.iter().filter(|change| change.after.key.namespace == NAMESPACE) {
             let after = &change.after;
             let before = change.before.as_ref();
             let is_deleted = change.is_removed || after.is_terminating();
-            let deletes = is_deleted && before.is_some_and(|it| !it.is_terminating());
+            let deletes = is_deleted && before.is_some_and(|old| !old.is_terminating());
             let volume = text(&after["spec"]["volumeName"]);
 
             self.check_store_key_is_hidden(after);
             match after.key.kind.as_str() {
                 SECRETS if !change.is_removed => self.check_secret(after),
-                CLUSTERS if after.is_ready() && !before.is_some_and(|it| it.is_ready()) => self.check_ready(),
+                CLUSTERS if after.is_ready() && !before.is_some_and(|old| old.is_ready()) => {
+                    self.check_ready()
+                }
                 CLAIMS
                     if deletes
                         && !self.is_namespace_deleted()
@@ -111,7 +115,7 @@ impl World {
 
     fn is_namespace_deleted(&self) -> bool {
         let namespace = super::api::Key::new(super::api::NAMESPACES, "", NAMESPACE);
-        self.store.get(&namespace).is_none_or(|it| it.is_terminating())
+        self.store.get(&namespace).is_none_or(|object| object.is_terminating())
     }
 
     fn check_secret(&mut self, object: &Object) {
@@ -124,7 +128,7 @@ impl World {
         let (value, may_change) = match name.ends_with("-ca") {
             true => {
                 let is_rotated = self.ledger.has_rotated_ca && *name == names::authority_secret(CLUSTER);
-                (CertificateAuthority::read(&secret).map(|it| it.current.key), is_rotated)
+                (CertificateAuthority::read(&secret).map(|ca| ca.current.key), is_rotated)
             }
             false => (
                 certificates::text(&secret, "password").map(str::to_owned),
@@ -133,7 +137,7 @@ impl World {
         };
 
         let Some(value) = value else { return };
-        if self.ledger.secrets.insert(name.clone(), value.clone()).is_some_and(|it| it != value)
+        if self.ledger.secrets.insert(name.clone(), value.clone()).is_some_and(|previous| previous != value)
             && !may_change
         {
             self.violate(format!("1: the key or password in Secret {name} is replaced"));
@@ -156,30 +160,33 @@ impl World {
     fn check_stop(&mut self, change: &Change) {
         let id: i32 = text(&change.after["metadata"]["labels"][names::NODE]).parse().unwrap();
         let Some(kafka) =
-            self.kafka().filter(|it| it.nodes.contains_key(&id) && !self.has_recent_node_loss())
+            self.kafka().filter(|kafka| kafka.nodes.contains_key(&id) && !self.has_recent_node_loss())
         else {
             return;
         };
 
         // While the whole cluster starts, there is no majority that replacing a new pod could break.
-        let is_starting = kafka.nodes.values().all(|it| self.now < it.started + VIEW);
+        let is_starting = kafka.nodes.values().all(|node| self.now < node.started + VIEW);
         if is_starting && 2 * kafka.live_voters().len() <= kafka.voter_count() && kafka.serving().count() == 0
         {
             return;
         }
 
         let stays = |other: &i32| {
-            let sandbox =
-                self.sandboxes.values().find(|it| it.node.as_ref().is_some_and(|it| it.1 == *other));
+            let sandbox = self
+                .sandboxes
+                .values()
+                .find(|sandbox| sandbox.node.as_ref().is_some_and(|node| node.1 == *other));
             let has_set =
                 |owner: &serde_json::Value| self.store.get(&key(SETS, text(&owner["name"]))).is_some();
-            let pod = sandbox.and_then(|it| self.store.get(&it.pod.key));
-            pod.is_some_and(|it| {
-                !it.is_terminating() && items(&it["metadata"]["ownerReferences"]).iter().all(has_set)
+            let pod = sandbox.and_then(|sandbox| self.store.get(&sandbox.pod.key));
+            pod.is_some_and(|pod| {
+                !pod.is_terminating() && items(&pod["metadata"]["ownerReferences"]).iter().all(has_set)
             })
         };
 
-        let remaining: Vec<_> = kafka.nodes.keys().copied().filter(|it| *it != id && stays(it)).collect();
+        let remaining: Vec<_> =
+            kafka.nodes.keys().copied().filter(|other| *other != id && stays(other)).collect();
         if let Some(harm) = harm_of_stop(kafka, id, &remaining) {
             self.violate(format!("2: the operator stops node {id}, although {harm}"));
         }
@@ -199,18 +206,25 @@ impl World {
         let kafka = &self.clusters[cluster];
         let after = &kafka.image;
         let ledger = &self.ledger;
-        let topics =
-            before.topics.iter().filter(|it| after.topics.by_id(&it.id).is_none()).map(|it| &it.name);
+        let topics = before
+            .topics
+            .iter()
+            .filter(|topic| after.topics.by_id(&topic.id).is_none())
+            .map(|topic| &topic.name);
         let topics = topics
-            .filter(|it| !ledger.deleted_topics.contains(&***it))
-            .map(|it| format!("1: topic {it} is deleted"));
-        let users =
-            before.security.scram.keys().filter(|it| !after.security.scram.contains_key(*it)).map(|it| &it.1);
+            .filter(|name| !ledger.deleted_topics.contains(&***name))
+            .map(|name| format!("1: topic {name} is deleted"));
+        let users = before
+            .security
+            .scram
+            .keys()
+            .filter(|key| !after.security.scram.contains_key(*key))
+            .map(|key| &key.1);
         let users = users
-            .filter(|it| {
-                !ledger.deleted_users.contains(&***it) && !ledger.revoked_tenant_users.contains(&***it)
+            .filter(|name| {
+                !ledger.deleted_users.contains(&***name) && !ledger.revoked_tenant_users.contains(&***name)
             })
-            .map(|it| format!("1: the password of {it} is deleted"));
+            .map(|name| format!("1: the password of {name} is deleted"));
         let has_no_majority = are_new_voters
             && !self.has_recent_node_loss()
             && kafka.live_voters().len() <= kafka.voter_count() / 2;
@@ -228,7 +242,7 @@ impl World {
     }
 
     pub fn check_intent(&mut self, cluster: &str) {
-        let verdict = self.ledger.intent.as_ref().map(|it| it.check(&self.clusters[cluster]));
+        let verdict = self.ledger.intent.as_ref().map(|intent| intent.check(&self.clusters[cluster]));
         if let Some(Err(violation)) = verdict {
             self.violate(violation);
         }
@@ -251,11 +265,14 @@ impl World {
                     .then(|| "4: Ready is True while no broker serves".to_owned()),
             );
             let unusable = unusable_partition(kafka).filter(|_| cluster.is_ready());
-            found.extend(unusable.map(|it| format!("4: Ready is True while clients cannot produce to {it}")));
+            found
+                .extend(unusable.map(|partition| {
+                    format!("4: Ready is True while clients cannot produce to {partition}")
+                }));
             found.extend(unenforced(&cluster, kafka));
 
             let is_gone =
-                |name: &&String| self.store.get(&key(USERS, name)).is_none_or(|it| it.is_terminating());
+                |name: &&String| self.store.get(&key(USERS, name)).is_none_or(|user| user.is_terminating());
             let kept = self
                 .ledger
                 .deleted_users
@@ -263,7 +280,7 @@ impl World {
                 .filter(is_gone)
                 .filter(|name| is_available && has_access(kafka, name));
             found.extend(kept.map(|name| format!("3: the deleted user {name} keeps access")));
-            let accepts = |id: &i32| self.ledger.revoked.iter().any(|it| kafka.nodes[id].accepts(it));
+            let accepts = |id: &i32| self.ledger.revoked.iter().any(|pem| kafka.nodes[id].accepts(pem));
             let accepting = kafka.serving().filter(accepts);
             found.extend(accepting.map(|id| format!("3: node {id} accepts a certificate of a deleted user")));
         }
@@ -280,8 +297,10 @@ impl World {
     /// Checks the certificates of running nodes, and those of users unless the cluster is down.
     pub fn check_certificates(&mut self) {
         let Some(kafka) = self.kafka() else { return };
-        let nodes =
-            kafka.nodes.values().map(|it| (format!("node {}", it.id), it.identity.as_ref().map(|it| it.1)));
+        let nodes = kafka
+            .nodes
+            .values()
+            .map(|node| (format!("node {}", node.id), node.identity.as_ref().map(|identity| identity.1)));
         let users = self.store.list(USERS, NAMESPACE).into_iter().filter(|_| is_available(kafka)).filter_map(
             |user| {
                 let secret = self.store.get(&key(SECRETS, &user.key.name))?.secret();
@@ -291,7 +310,7 @@ impl World {
         );
 
         let expired: Vec<_> =
-            nodes.chain(users).filter(|(_, end)| end.is_none_or(|it| it <= clock::now())).collect();
+            nodes.chain(users).filter(|(_, end)| end.is_none_or(|expiry| expiry <= clock::now())).collect();
         if let Some((owner, _)) = expired.first() {
             self.violate(format!("3: the certificate of {owner} has expired"));
         }
@@ -301,7 +320,7 @@ impl World {
 /// What breaks if node `id` stops and only the processes in `remaining` keep running. This shares no logic
 /// with the model's restart permits, so a wrong permit is detected too.
 fn harm_of_stop(kafka: &Kafka, id: i32, remaining: &[i32]) -> Option<String> {
-    let left = |ids: &[i32]| ids.iter().filter(|it| remaining.contains(it)).count();
+    let left = |ids: &[i32]| ids.iter().filter(|id| remaining.contains(id)).count();
     let voters = kafka.live_voters();
     let size = kafka.voter_count();
     if size < 3 {
@@ -313,22 +332,24 @@ fn harm_of_stop(kafka: &Kafka, id: i32, remaining: &[i32]) -> Option<String> {
     }
 
     let serves = kafka.image.active_broker(id).is_some();
-    kafka.partitions().filter(|(_, _, it)| serves && it.isr.contains(&id)).find_map(|(topic, index, it)| {
-        let count = left(&it.isr);
-        let minimum = kafka.min_isr(&topic.name, it);
-        let has_spare = it.replicas.len() > minimum;
-        (has_spare && count < minimum).then(|| {
-            format!("{}-{index} keeps {count} of the {minimum} in-sync replicas it needs", topic.name)
-        })
-    })
+    kafka.partitions().filter(|(_, _, partition)| serves && partition.isr.contains(&id)).find_map(
+        |(topic, index, partition)| {
+            let count = left(&partition.isr);
+            let minimum = kafka.min_isr(&topic.name, partition);
+            let has_spare = partition.replicas.len() > minimum;
+            (has_spare && count < minimum).then(|| {
+                format!("{}-{index} keeps {count} of the {minimum} in-sync replicas it needs", topic.name)
+            })
+        },
+    )
 }
 
 /// A partition that rejects `acks=all`: its leader does not serve, or too few in-sync replicas do.
 fn unusable_partition(kafka: &Kafka) -> Option<String> {
     let serving: Vec<_> = kafka.serving().collect();
-    let (topic, index, _) = kafka.partitions().find(|(topic, _, it)| {
-        let in_sync = it.isr.iter().filter(|id| serving.contains(id)).count();
-        !serving.contains(&it.leader) || in_sync < kafka.min_isr(&topic.name, it)
+    let (topic, index, _) = kafka.partitions().find(|(topic, _, partition)| {
+        let in_sync = partition.isr.iter().filter(|id| serving.contains(id)).count();
+        !serving.contains(&partition.leader) || in_sync < kafka.min_isr(&topic.name, partition)
     })?;
     Some(format!("{}-{index}", topic.name))
 }
@@ -346,15 +367,18 @@ pub fn has_access(kafka: &Kafka, name: &str) -> bool {
         || security
             .acls
             .values()
-            .any(|it| it.permission_type == ALLOW && principals.iter().any(|p| **p == *it.principal))
+            .any(|acl| acl.permission_type == ALLOW && principals.iter().any(|p| **p == *acl.principal))
 }
 
 fn unenforced(cluster: &Object, kafka: &Kafka) -> Option<String> {
     let security = &cluster["status"]["security"];
-    let is_pending = |id: i32| items(&security["pendingNodes"]).iter().any(|it| *it == id);
+    let is_pending = |id: i32| items(&security["pendingNodes"]).iter().any(|pending| *pending == id);
     let mut enforced = security["protections"].as_object()?.iter().filter(|(_, stage)| *stage == "Enforced");
     enforced.find_map(|(name, _)| {
-        let node = kafka.nodes.values().find(|it| it.is_ready && !is_pending(it.id) && !it.enforces(name))?;
+        let node = kafka
+            .nodes
+            .values()
+            .find(|node| node.is_ready && !is_pending(node.id) && !node.enforces(name))?;
         Some(format!("4: the status says that {name} is enforced, and node {} does not enforce it", node.id))
     })
 }

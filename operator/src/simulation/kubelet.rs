@@ -44,7 +44,7 @@ impl World {
     pub fn schedule(&mut self, pod: &Arc<Object>) {
         let is_usable = |claim: Arc<Object>| !claim.is_terminating() && claim["status"]["phase"] == "Bound";
         let has_claims =
-            claims_of(pod).all(|it| self.store.get(&pod.key.sibling(CLAIMS, it)).is_some_and(is_usable));
+            claims_of(pod).all(|name| self.store.get(&pod.key.sibling(CLAIMS, name)).is_some_and(is_usable));
         let is_gated = !items(&pod["spec"]["schedulingGates"]).is_empty();
         if pod["spec"]["nodeName"].is_string() || !has_claims || is_gated {
             return;
@@ -81,7 +81,7 @@ impl World {
 
     /// Reboots the Kubernetes node of a pod, on a disk that does not survive that.
     pub fn wipe_empty_dir(&mut self, pod: &Key) {
-        let (uid, sandbox) = self.sandboxes.iter_mut().find(|(_, it)| it.pod.key == *pod).unwrap();
+        let (uid, sandbox) = self.sandboxes.iter_mut().find(|(_, sandbox)| sandbox.pod.key == *pod).unwrap();
         let (cluster, id) = sandbox.node.as_ref().unwrap();
         self.clusters.get_mut(cluster).unwrap().nodes.remove(id);
         self.volumes.insert(uid.clone(), Volume::Empty);
@@ -133,7 +133,7 @@ impl World {
         if let Some(secret) = secret {
             sandbox.syncs_at = self.now + SYNC;
             node.store_key = store_key;
-            secret.into_iter().for_each(|it| node.load(it));
+            secret.into_iter().for_each(|secret| node.load(secret));
         }
 
         node.stopping_since = sandbox.stops_at.filter(|at| self.now >= *at);
@@ -147,13 +147,14 @@ impl World {
 
     fn mounted(&self, pod: &Object, kind: &str) -> Option<Arc<Object>> {
         let (source, field) = if kind == SECRETS { ("secret", "secretName") } else { ("configMap", "name") };
-        let name = items(&pod["spec"]["volumes"]).iter().find_map(|it| it[source][field].as_str())?;
+        let name = items(&pod["spec"]["volumes"]).iter().find_map(|volume| volume[source][field].as_str())?;
         self.store.get(&pod.key.sibling(kind, name))
     }
 
     /// An optional volume is empty while its Secret is missing.
     fn store_key(&self, pod: &Object) -> Option<String> {
-        let volume = items(&pod["spec"]["volumes"]).iter().find(|it| it["secret"]["optional"] == true)?;
+        let volume =
+            items(&pod["spec"]["volumes"]).iter().find(|volume| volume["secret"]["optional"] == true)?;
         let secret = self.store.get(&pod.key.sibling(SECRETS, text(&volume["secret"]["secretName"])))?;
         certificates::text(&secret.secret(), "secret-access-key").map(str::to_owned)
     }
@@ -169,9 +170,10 @@ impl World {
 
         let crash = |message| ("CrashLoopBackOff", message);
         let config = load_config(&pod, &map).map_err(crash)?;
-        let claim = claims_of(&pod).next().map(|it| self.store.get(&pod.key.sibling(CLAIMS, it)).unwrap());
+        let claim =
+            claims_of(&pod).next().map(|name| self.store.get(&pod.key.sibling(CLAIMS, name)).unwrap());
         // An `emptyDir` is named after its pod's UID.
-        let volume = claim.as_ref().map_or(pod.uid(), |it| text(&it["spec"]["volumeName"]));
+        let volume = claim.as_ref().map_or(pod.uid(), |claim| text(&claim["spec"]["volumeName"]));
         self.volumes.entry(volume.to_owned()).or_insert(Volume::Empty);
         let wanted = config.cluster_id.clone().unwrap();
 
@@ -252,17 +254,17 @@ impl World {
 }
 
 fn environment(container: &Value, pod: &Object, map: &Object) -> Vec<(String, String)> {
-    let variable = |it: &Value| {
-        let from = &it["valueFrom"];
+    let variable = |entry: &Value| {
+        let from = &entry["valueFrom"];
         let value = match (from["configMapKeyRef"]["key"].as_str(), from["fieldRef"]["fieldPath"].as_str()) {
             (Some(key), _) => &map["data"][key],
             (_, Some(path)) => match path.strip_prefix("metadata.annotations['") {
                 Some(key) => &pod["metadata"]["annotations"][key.trim_end_matches("']")],
-                None => path.split('.').fold(&**pod, |it, name| &it[name]),
+                None => path.split('.').fold(&**pod, |parent, name| &parent[name]),
             },
-            _ => &it["value"],
+            _ => &entry["value"],
         };
-        (text(&it["name"]).to_owned(), text(value).to_owned())
+        (text(&entry["name"]).to_owned(), text(value).to_owned())
     };
     items(&container["env"]).iter().map(variable).collect()
 }
@@ -275,5 +277,5 @@ fn load_config(pod: &Object, map: &Object) -> Result<Config, String> {
         host_name: pod.key.name.clone(),
         ..Sources::default()
     };
-    Config::load(&sources).map(|it| it.config).map_err(|errors| errors.to_string())
+    Config::load(&sources).map(|loaded| loaded.config).map_err(|errors| errors.to_string())
 }

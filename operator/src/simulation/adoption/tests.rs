@@ -22,7 +22,7 @@ impl AdoptionRun {
     }
 
     fn object(&self, kind: &str, name: &str) -> Value {
-        self.world.lock().store.get(&key(kind, name)).map(|it| Value::clone(&it)).unwrap_or_default()
+        self.world.lock().store.get(&key(kind, name)).map(|object| Value::clone(&object)).unwrap_or_default()
     }
 
     fn change(&self, kind: &str, name: &str, patch: &Value) {
@@ -41,13 +41,13 @@ impl AdoptionRun {
 
 #[track_caller]
 fn assert_mentions(lines: &BTreeSet<String>, text: &str) {
-    assert!(lines.iter().any(|it| it.contains(text)), "{text} is not in {lines:#?}");
+    assert!(lines.iter().any(|line| line.contains(text)), "{text} is not in {lines:#?}");
 }
 
 fn access(world: &World) -> Vec<String> {
     let security = &world.kafka().unwrap().image.security;
     let passwords = security.scram.keys().map(|(_, user)| format!("password of {user}"));
-    let acls = security.acls.values().map(|it| format!("ACL of {}", it.principal));
+    let acls = security.acls.values().map(|acl| format!("ACL of {}", acl.principal));
     passwords.chain(acls).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
@@ -80,7 +80,7 @@ fn a_commit_that_resumes_after_every_write_withdraws_nothing_else() {
         run.complete(Command::Commit, 1);
 
         assert_eq!(access(&run.world.lock()), ["ACL of User:ada", "password of ada"]);
-        assert!(!run.output.borrow().iter().any(|it| it.contains("User:ada")));
+        assert!(!run.output.borrow().iter().any(|line| line.contains("User:ada")));
     });
 }
 
@@ -212,7 +212,7 @@ fn the_commit_takes_the_objects_from_helm_and_deletes_its_records_in_any_namespa
         assert_eq!(annotation(SETS, "old-main"), NAMESPACE);
         run.adopt_and_commit();
 
-        assert_eq!(records.map(|it| run.world.lock().store.get(&it).is_some()), [false, true]);
+        assert_eq!(records.map(|record| run.world.lock().store.get(&record).is_some()), [false, true]);
         for (kind, name) in
             [(SERVICES, "old-bootstrap"), (SERVICES, "old-headless"), (SECRETS, "old-passwords")]
         {

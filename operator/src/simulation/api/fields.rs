@@ -14,7 +14,7 @@ pub struct Owners {
 impl Owners {
     /// Records an update, which takes ownership of the fields that it changes.
     pub fn update(&mut self, before: &Value, after: &Value) {
-        for field in leaves(after).into_iter().filter(|it| before.pointer(it) != after.pointer(it)) {
+        for field in leaves(after).into_iter().filter(|path| before.pointer(path) != after.pointer(path)) {
             self.applied.remove(&field);
             self.updated.insert(field);
         }
@@ -25,13 +25,13 @@ impl Owners {
     /// conflicting field if the apply is not forced.
     pub fn apply(&mut self, object: &mut Value, config: &Value, is_forced: bool) -> Result<(), String> {
         let fields = leaves(config);
-        for field in fields.iter().filter(|it| object.pointer(it) != config.pointer(it)) {
+        for field in fields.iter().filter(|path| object.pointer(path) != config.pointer(path)) {
             if self.updated.remove(field) && !is_forced {
                 return Err(field.clone());
             }
         }
 
-        for field in self.applied.difference(&fields).filter(|it| !self.updated.contains(*it)) {
+        for field in self.applied.difference(&fields).filter(|path| !self.updated.contains(*path)) {
             remove(object, field);
         }
         json_patch::merge(object, config);
@@ -53,7 +53,7 @@ fn leaves(object: &Value) -> BTreeSet<String> {
 
     let mut found = BTreeSet::new();
     collect(object, String::new(), &mut found);
-    found.retain(|it| !["/metadata/uid", "/metadata/resourceVersion"].contains(&it.as_str()));
+    found.retain(|pointer| !["/metadata/uid", "/metadata/resourceVersion"].contains(&pointer.as_str()));
     found
 }
 

@@ -58,7 +58,9 @@ impl Call {
             ["namespaces", namespace, rest @ ..] if !rest.is_empty() => (*namespace, rest),
             rest => ("", rest),
         };
-        let has = |name, part| parts.headers.get(name).is_some_and(|it| it.to_str().unwrap().contains(part));
+        let has = |name, part| {
+            parts.headers.get(name).is_some_and(|header| header.to_str().unwrap().contains(part))
+        };
         Self {
             method: parts.method.clone(),
             key: Key::new(rest[0], namespace, rest.get(1).unwrap_or(&"")),
@@ -77,14 +79,15 @@ impl Call {
         let wanted = &self.key;
         let key = &object.key;
         let labels = &object["metadata"]["labels"];
-        let terms = |name| self.parameter(name).split(',').filter(|it| !it.is_empty());
+        let terms = |name| self.parameter(name).split(',').filter(|term| !term.is_empty());
         let has_label = |term: &str| match term.split_once('=') {
             Some((name, value)) => labels[name.trim_end_matches('!')].eq(value) != name.ends_with('!'),
             None => labels[term.trim_start_matches('!')].is_null() == term.starts_with('!'),
         };
         let has_field = |term: &str| {
-            term.split_once('=')
-                .is_some_and(|(path, value)| path.split('.').fold(&**object, |it, name| &it[name]) == value)
+            term.split_once('=').is_some_and(|(path, value)| {
+                path.split('.').fold(&**object, |parent, name| &parent[name]) == value
+            })
         };
 
         key.kind == wanted.kind
@@ -113,7 +116,7 @@ struct Watch {
 
 impl Watch {
     fn send(&self, change: &Change) {
-        let was_selected = change.before.as_ref().is_some_and(|it| self.call.selects(it));
+        let was_selected = change.before.as_ref().is_some_and(|object| self.call.selects(object));
         let type_ = match (was_selected, !change.is_removed && self.call.selects(&change.after)) {
             (false, false) => return,
             (false, true) => "ADDED",
@@ -152,10 +155,12 @@ impl Cache {
 
     pub fn send_events(&mut self, store: &Store, now: Ms) {
         self.stale.retain(|_, (_, until)| now < *until);
-        self.watches.retain(|it| now < it.ends && !it.events.is_closed());
-        for watch in self.watches.iter_mut().filter(|it| !self.stale.contains_key(&it.call.key.kind)) {
+        self.watches.retain(|watch| now < watch.ends && !watch.events.is_closed());
+        for watch in self.watches.iter_mut().filter(|watch| !self.stale.contains_key(&watch.call.key.kind)) {
             let changes = store.changes[watch.version..].iter();
-            changes.filter(|it| it.after.key.kind == watch.call.key.kind).for_each(|it| watch.send(it));
+            changes
+                .filter(|change| change.after.key.kind == watch.call.key.kind)
+                .for_each(|change| watch.send(change));
             watch.version = store.changes.len();
         }
     }
@@ -192,7 +197,7 @@ impl World {
                 self.log(format!("event {}: {}", body["reason"], body["note"]));
                 Ok(body.to_string().into())
             }
-            _ => self.write_unreliably(call, body).map(|it| call.render(&it).into_owned().into()),
+            _ => self.write_unreliably(call, body).map(|object| call.render(&object).into_owned().into()),
         };
 
         self.cache.send_events(&self.store, self.now);
@@ -210,8 +215,8 @@ impl World {
             None => (0, Vec::from_iter(self.store.get(key))),
         };
 
-        found.retain(|it| call.selects(it));
-        let items = found.iter().map(|it| call.render(it)).collect::<Vec<_>>().join(",");
+        found.retain(|object| call.selects(object));
+        let items = found.iter().map(|object| call.render(object)).collect::<Vec<_>>().join(",");
         match key.name.is_empty() {
             true => Ok(format!(r#"{{"metadata":{{"resourceVersion":"{version}"}},"items":[{items}]}}"#)),
             false if found.is_empty() => Err(not_found(key)),
@@ -232,7 +237,8 @@ impl World {
         let written = self.write(call, body);
         if call.key.kind != "leases" {
             let part = if call.is_status { "/status" } else { "" };
-            let result = written.as_ref().map_or_else(|it| it.1, |it| summary(it, call));
+            let result =
+                written.as_ref().map_or_else(|rejection| rejection.1, |object| summary(object, call));
             self.operator_wrote(format!("{} {}{part} {result}", call.method, call.key));
         }
 
@@ -254,12 +260,13 @@ impl World {
                 body.clone(),
                 by,
             ),
-            Method::PUT => store.update(key, by, |it| it.clone_from(body)),
+            Method::PUT => store.update(key, by, |object| object.clone_from(body)),
             Method::PATCH if call.is_status => store.patch_status(key, body, call.is_apply),
             Method::PATCH if call.is_apply => store.apply(key, body, call.parameter("force") == "true"),
             Method::PATCH => store.patch(key, by, body),
             _ => {
-                let checked: Arc<Object> = store.update(key, by, |it| require(it, &body["preconditions"]))?;
+                let checked: Arc<Object> =
+                    store.update(key, by, |object| require(object, &body["preconditions"]))?;
                 store.delete(&checked.key, by)
             }
         }
@@ -273,19 +280,19 @@ impl Store {
         }
 
         let kept = self.patched_status_fields.clone();
-        self.update(key, Actor::Operator, |it| {
-            require(it, &body["metadata"]);
-            if let Some(status) = it["status"].as_object_mut().filter(|_| is_apply) {
+        self.update(key, Actor::Operator, |object| {
+            require(object, &body["metadata"]);
+            if let Some(status) = object["status"].as_object_mut().filter(|_| is_apply) {
                 status.retain(|field, _| kept.contains(field));
             }
-            json_patch::merge(&mut it["status"], &body["status"]);
+            json_patch::merge(&mut object["status"], &body["status"]);
         })
     }
 }
 
 /// Copies preconditions into an object, where [`Store::update`] checks them.
 fn require(object: &mut Value, preconditions: &Value) {
-    for field in ["uid", "resourceVersion"].into_iter().filter(|it| preconditions[it].is_string()) {
+    for field in ["uid", "resourceVersion"].into_iter().filter(|name| preconditions[name].is_string()) {
         object["metadata"][field] = preconditions[field].clone();
     }
 }

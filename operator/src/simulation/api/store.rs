@@ -69,7 +69,10 @@ impl Object {
 
     /// A condition of the status, or null.
     pub fn condition(&self, type_: &str) -> &Value {
-        items(&self["status"]["conditions"]).iter().find(|it| it["type"] == type_).unwrap_or(&Value::Null)
+        items(&self["status"]["conditions"])
+            .iter()
+            .find(|condition| condition["type"] == type_)
+            .unwrap_or(&Value::Null)
     }
 
     pub fn is_ready(&self) -> bool {
@@ -129,7 +132,7 @@ impl Store {
     pub fn list(&self, kind: &str, namespace: &str) -> Vec<Arc<Object>> {
         let from = self.objects.range(Key::new(kind, namespace, "")..);
         let is_in = |key: &Key| key.kind == kind && (namespace.is_empty() || key.namespace == namespace);
-        from.take_while(|(key, _)| is_in(key)).map(|(_, it)| Arc::clone(it)).collect()
+        from.take_while(|(key, _)| is_in(key)).map(|(_, object)| Arc::clone(object)).collect()
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Arc<Object>> {
@@ -139,10 +142,10 @@ impl Store {
     /// The objects of a kind as they were at an earlier resource version.
     pub fn list_at(&self, kind: &str, version: usize) -> Vec<Arc<Object>> {
         let mut all: BTreeMap<_, _> =
-            self.list(kind, "").into_iter().map(|it| (it.key.clone(), it)).collect();
-        for change in self.changes[version..].iter().rev().filter(|it| it.after.key.kind == kind) {
+            self.list(kind, "").into_iter().map(|object| (object.key.clone(), object)).collect();
+        for change in self.changes[version..].iter().rev().filter(|change| change.after.key.kind == kind) {
             all.remove(&change.after.key);
-            all.extend(change.before.clone().map(|it| (it.key.clone(), it)));
+            all.extend(change.before.clone().map(|object| (object.key.clone(), object)));
         }
         all.into_values().collect()
     }
@@ -176,7 +179,7 @@ impl Store {
     pub fn apply(&mut self, key: &Key, config: &Value, is_forced: bool) -> Written {
         let before = self.get(key);
         let (mut value, mut owners) =
-            before.as_ref().map(|it| (it.value.clone(), it.owners.clone())).unwrap_or_default();
+            before.as_ref().map(|object| (object.value.clone(), object.owners.clone())).unwrap_or_default();
         let conflict = |field| Rejection(409, "Conflict", format!("{key}: another manager owns {field}"));
         owners.apply(&mut value, config, is_forced).map_err(conflict)?;
 
@@ -238,7 +241,10 @@ impl Store {
 
     fn replace(&mut self, before: Arc<Object>, mut value: Value, owners: Owners, by: Actor) -> Written {
         let key = &before.key;
-        if ["uid", "resourceVersion"].iter().any(|it| value["metadata"][it] != before["metadata"][it]) {
+        if ["uid", "resourceVersion"]
+            .iter()
+            .any(|field| value["metadata"][field] != before["metadata"][field])
+        {
             return Err(Rejection(409, "Conflict", format!("{key} has been modified")));
         }
 
@@ -262,10 +268,11 @@ impl Store {
         }
 
         for port in service["spec"]["ports"].as_array_mut().unwrap() {
-            let known = items(&before["spec"]["ports"]).iter().find(|it| it["name"] == port["name"]);
+            let known = items(&before["spec"]["ports"]).iter().find(|old| old["name"] == port["name"]);
             if port["nodePort"].is_null() {
                 self.node_ports += u16::from(known.is_none());
-                port["nodePort"] = known.map_or(json!(30_000 + self.node_ports), |it| it["nodePort"].clone());
+                port["nodePort"] =
+                    known.map_or(json!(30_000 + self.node_ports), |old| old["nodePort"].clone());
             }
         }
     }

@@ -46,10 +46,10 @@ impl CombinedRun {
     pub fn out_of_sync(&self, world: &World) -> Vec<SyncTarget> {
         let repository = &self.repository;
         let mut targets: Vec<_> = Resource::all()
-            .filter(|it| self.phase != Phase::Lost || it.tenant().is_some())
-            .map(|it| SyncTarget {
-                key: it.key(),
-                manifest: repository.has(it).then(|| repository.manifest(it)),
+            .filter(|resource| self.phase != Phase::Lost || resource.tenant().is_some())
+            .map(|resource| SyncTarget {
+                key: resource.key(),
+                manifest: repository.has(resource).then(|| repository.manifest(resource)),
             })
             .collect();
         if matches!(self.phase, Phase::Running | Phase::Recreated) {
@@ -81,7 +81,7 @@ fn apply(world: &mut World, key: &Key, manifest: Value) {
         world.ledger.has_hibernated = true;
         world.faults.node_lost_at = Some(world.now);
     }
-    world.store.update(key, Actor::User, |it| it["spec"] = manifest["spec"].clone()).unwrap();
+    world.store.update(key, Actor::User, |stored| stored["spec"] = manifest["spec"].clone()).unwrap();
 }
 
 fn prune(world: &mut World, key: &Key) {
@@ -89,7 +89,7 @@ fn prune(world: &mut World, key: &Key) {
     let Ok(object) = world.store.delete(key, Actor::User) else { return };
 
     // Neither a copy nor a failed undelete owns a topic, so pruning them permits no deletion.
-    if TOPIC_OWNERS.iter().any(|it| it.key() == *key) && object["spec"]["restore"].is_null() {
+    if TOPIC_OWNERS.iter().any(|owner| owner.key() == *key) && object["spec"]["restore"].is_null() {
         world.ledger.deleted_topics.insert(key.name.clone());
     }
 }

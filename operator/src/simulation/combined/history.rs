@@ -117,13 +117,13 @@ impl CombinedHistory {
                 *history = simpler;
             }
         };
-        simplify(&mut self, &|it: &mut Self| it.origin = Origin::OneNode);
-        simplify(&mut self, &|it: &mut Self| it.has_gateway = false);
+        simplify(&mut self, &|history: &mut Self| history.origin = Origin::OneNode);
+        simplify(&mut self, &|history: &mut Self| history.has_gateway = false);
 
         loop {
             let length = self.actions.len();
             for index in (0..length).rev() {
-                simplify(&mut self, &|it: &mut Self| _ = it.actions.remove(index));
+                simplify(&mut self, &|history: &mut Self| _ = it.actions.remove(index));
             }
             if self.actions.len() == length {
                 return self;

@@ -50,7 +50,7 @@ impl Intent {
     /// Widens the bounds for a commit.
     pub fn commit(&mut self, repository: &Repository) {
         self.upper.extend(&repository.facts);
-        self.lower.retain(|it| repository.facts.contains(it));
+        self.lower.retain(|fact| repository.facts.contains(fact));
         for topic in TOPIC_OWNERS {
             self.retentions.entry(topic).or_default().insert(repository.retention(topic));
         }
@@ -66,9 +66,12 @@ impl Intent {
         self.leftovers = Permission::unwanted(&repository.facts, kafka).collect();
         // A rejected reader has not taken over the password that the backup has for it.
         let is_reader_unmanaged = !is_shared(&repository.facts) && self.may_stay(BlueReader, repository);
-        let users =
-            self.leftovers.iter().map(|it| it.user()).chain(is_reader_unmanaged.then_some(BlueReader));
-        let tenants = users.clone().filter_map(Resource::tenant).filter(|it| !repository.has(*it));
+        let users = self
+            .leftovers
+            .iter()
+            .map(|permission| permission.user())
+            .chain(is_reader_unmanaged.then_some(BlueReader));
+        let tenants = users.clone().filter_map(Resource::tenant).filter(|tenant| !repository.has(*tenant));
         self.unrecorded = users.chain(tenants).collect();
 
         // A deleted topic keeps its values, because it can be restored.
@@ -80,9 +83,9 @@ impl Intent {
     }
 
     pub fn lose_team_namespace(&mut self, tenant: Resource) {
-        self.lower.retain(|it| it.resource().tenant() != Some(tenant));
+        self.lower.retain(|fact| fact.resource().tenant() != Some(tenant));
         if self.is_recovering {
-            self.unrecorded.extend(PRINCIPALS.into_iter().filter(|it| it.tenant() == Some(tenant)));
+            self.unrecorded.extend(PRINCIPALS.into_iter().filter(|user| user.tenant() == Some(tenant)));
         }
     }
 
@@ -92,15 +95,15 @@ impl Intent {
 
         // The export replaces the resources of this namespace, and it caught some changes half done.
         let half_done = &exported.upper - &exported.lower;
-        self.lower.retain(|it| it.resource().tenant().is_some() || exported.lower.contains(it));
-        self.lower.retain(|it| !half_done.contains(it));
-        self.upper.extend(half_done.iter().filter(|it| it.resource().kind() == TENANTS));
+        self.lower.retain(|fact| fact.resource().tenant().is_some() || exported.lower.contains(fact));
+        self.lower.retain(|fact| !half_done.contains(fact));
+        self.upper.extend(half_done.iter().filter(|fact| fact.resource().kind() == TENANTS));
         for topic in [Ledger, Orders] {
             self.retentions.entry(topic).or_default().extend(exported.retentions[&topic].iter().cloned());
         }
 
         // The newest point may lack recent changes. What the owner's users were given is in their status.
-        self.unrecorded.extend(self.upper.difference(&self.lower).map(|it| it.resource()));
+        self.unrecorded.extend(self.upper.difference(&self.lower).map(|fact| fact.resource()));
         self.unrecorded.extend([Ada, Bob]);
 
         // A reader's ACL depends on two tenants, which go and return one at a time.
@@ -120,7 +123,9 @@ impl Intent {
             "8: the password of ada changes",
         )?;
 
-        for topic in TOPIC_OWNERS.into_iter().filter(|it| kafka.image.topics.by_name(it.name()).is_some()) {
+        for topic in
+            TOPIC_OWNERS.into_iter().filter(|topic| kafka.image.topics.by_name(topic.name()).is_some())
+        {
             check_owner(kafka, topic)?;
             self.check_retention(kafka, topic)?;
         }
@@ -130,9 +135,9 @@ impl Intent {
     /// Holds once the last commit is in effect.
     pub fn check_settled(&self, repository: &Repository, kafka: &Kafka) -> Verdict {
         let facts = &repository.facts;
-        let must_end = |it: &Permission| {
-            let is_unshared = it.user() == BlueReader && is_effective(BlueReader, facts);
-            is_unshared || !self.may_stay(it.user(), repository)
+        let must_end = |permission: &Permission| {
+            let is_unshared = permission.user() == BlueReader && is_effective(BlueReader, facts);
+            is_unshared || !self.may_stay(permission.user(), repository)
         };
         if let Some(kept) = Permission::unwanted(facts, kafka).find(must_end) {
             return Err(format!("8: withdrawn access stays: {kept}"));
@@ -141,7 +146,7 @@ impl Intent {
             return Err(format!("8: access is not granted: {missing}"));
         }
 
-        TOPIC_OWNERS.into_iter().filter(|it| is_effective(*it, facts)).try_for_each(|topic| {
+        TOPIC_OWNERS.into_iter().filter(|topic| is_effective(*topic, facts)).try_for_each(|topic| {
             let found = topic_config(kafka, topic, RETENTION);
             let problem = format!("10: topic {} still has the retention {found:?}", topic.name());
             ensure(found == Some(repository.retention(topic)), problem)
@@ -149,18 +154,19 @@ impl Intent {
     }
 
     fn check_access(&self, kafka: &Kafka) -> Verdict {
-        if let Some(gained) = Permission::unwanted(&self.upper, kafka).find(|it| !self.leftovers.contains(it))
+        if let Some(gained) =
+            Permission::unwanted(&self.upper, kafka).find(|permission| !self.leftovers.contains(permission))
         {
             return Err(format!("8: access widens: {gained}"));
         }
         Permission::first_missing(&self.lower, kafka)
-            .map_or(Ok(()), |it| Err(format!("8: access is lost: {it}")))
+            .map_or(Ok(()), |permission| Err(format!("8: access is lost: {permission}")))
     }
 
     fn check_retention(&self, kafka: &Kafka, topic: Resource) -> Verdict {
         let found = topic_config(kafka, topic, RETENTION);
         ensure(
-            found.as_ref().is_some_and(|it| self.retentions[&topic].contains(it)),
+            found.as_ref().is_some_and(|retention| self.retentions[&topic].contains(retention)),
             format!(
                 "10: topic {} has the retention {found:?}, which its owner did not ask for",
                 topic.name()
@@ -182,12 +188,18 @@ impl Intent {
 
 fn check_owner(kafka: &Kafka, owner: Resource) -> Verdict {
     let found = topic_config(kafka, owner, SIGNATURE);
-    let signer = Resource::all().find(|it| Some(signature(*it)) == found);
+    let signer = Resource::all().find(|resource| Some(signature(*resource)) == found);
     ensure(signer == Some(owner), format!("9: topic {} is configured by {signer:?}", owner.name()))
 }
 
 fn password_hash(kafka: &Kafka, user: Resource) -> Option<&Bytes> {
-    kafka.image.security.scram.values().find(|it| *it.name == *user.name()).map(|it| &it.stored_key)
+    kafka
+        .image
+        .security
+        .scram
+        .values()
+        .find(|credential| *credential.name == *user.name())
+        .map(|credential| &credential.stored_key)
 }
 
 fn topic_config(kafka: &Kafka, topic: Resource, key: &str) -> Option<String> {
@@ -207,13 +219,17 @@ impl Permission {
     }
 
     fn unwanted(facts: &Facts, kafka: &Kafka) -> impl Iterator<Item = Self> {
-        Self::all().into_iter().filter(move |it| !it.follows_from(facts) && it.is_held(kafka))
+        Self::all()
+            .into_iter()
+            .filter(move |permission| !permission.follows_from(facts) && permission.is_held(kafka))
     }
 
     fn first_missing(facts: &Facts, kafka: &Kafka) -> Option<Self> {
         // A user with a forbidden ACL keeps its password, but a new one gets none.
-        let is_due = |it: &Self| it.follows_from(facts) && (it.user() != BlueReader || is_shared(facts));
-        Self::all().into_iter().find(|it| is_due(it) && !it.is_held(kafka))
+        let is_due = |permission: &Self| {
+            permission.follows_from(facts) && (permission.user() != BlueReader || is_shared(facts))
+        };
+        Self::all().into_iter().find(|permission| is_due(permission) && !permission.is_held(kafka))
     }
 
     fn user(self) -> Resource {

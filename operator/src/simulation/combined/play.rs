@@ -61,7 +61,7 @@ impl CombinedRun {
         }
         world.lock().store.allocates_cluster_ips = true;
         // Invariant 8 judges these passwords, in place of invariant 1.
-        world.lock().ledger.revoked_tenant_users.extend(PRINCIPALS.map(|it| it.name().to_owned()));
+        world.lock().ledger.revoked_tenant_users.extend(PRINCIPALS.map(|user| user.name().to_owned()));
 
         let mut repository = Repository::new(base_spec(history.origin, &world.lock()), history.has_gateway);
         if let Origin::Adopted { withdraws } = history.origin {
@@ -120,7 +120,9 @@ impl CombinedRun {
             Action::Undelete(topic) if can_settle => self.undelete(topic)?,
             Action::MistypeParent if can_settle && self.repository.has_gateway => self.mistype_parent()?,
             // The plugin rightly refuses while the spec is not in effect.
-            Action::Export if !is_lost => self.save_export().unwrap_or_else(|it| self.world.lock().log(it)),
+            Action::Export if !is_lost => {
+                self.save_export().unwrap_or_else(|error| self.world.lock().log(error))
+            }
             Action::LoseNamespace if can_settle || (!is_lost && self.export.is_some()) => {
                 self.lose_namespace()?;
             }
@@ -149,12 +151,14 @@ impl CombinedRun {
     }
 
     fn paste(&mut self, copy: Resource) -> Verdict {
-        if !copy.original().is_some_and(|it| is_effective(it, &self.repository.facts)) {
+        if !copy.original().is_some_and(|original| is_effective(original, &self.repository.facts)) {
             return Ok(());
         }
         self.settle()?;
 
-        for resource in Resource::all().filter(|it| *it == copy || it.tenant() == Some(copy)) {
+        for resource in
+            Resource::all().filter(|resource| *resource == copy || resource.tenant() == Some(copy))
+        {
             self.commit(Edit::Add(resource));
         }
         self.settle()
@@ -162,13 +166,15 @@ impl CombinedRun {
 
     /// No topic may be deleted, so this does not go through [`Self::sync`].
     fn prune_topics(&mut self, tenant: Option<Resource>) -> Verdict {
-        let owners = TOPIC_OWNERS.into_iter().filter(|it| it.tenant() == tenant);
-        if owners.filter(|it| is_effective(*it, &self.repository.facts)).count() < 2 {
+        let owners = TOPIC_OWNERS.into_iter().filter(|topic| topic.tenant() == tenant);
+        if owners.filter(|topic| is_effective(*topic, &self.repository.facts)).count() < 2 {
             return Ok(());
         }
         self.settle()?;
 
-        for topic in Resource::all().filter(|it| it.kind() == TOPICS && it.tenant() == tenant) {
+        for topic in
+            Resource::all().filter(|resource| resource.kind() == TOPICS && resource.tenant() == tenant)
+        {
             self.commit(Edit::Remove(topic));
             self.player.remove(&topic.key());
         }
@@ -176,7 +182,7 @@ impl CombinedRun {
     }
 
     fn undelete(&mut self, topic: Resource) -> Verdict {
-        if self.repository.has(topic) || topic.tenant().is_some_and(|it| !self.repository.has(it)) {
+        if self.repository.has(topic) || topic.tenant().is_some_and(|tenant| !self.repository.has(tenant)) {
             return Ok(());
         }
         self.settle()?;
@@ -208,7 +214,7 @@ impl CombinedRun {
         for _ in 0..15 {
             self.player.harness.run_for(1)?;
             let world = self.world.lock();
-            for host in ["kafka", "b0"].map(|it| format!("{it}.{GATEWAY_DOMAIN}")) {
+            for host in ["kafka", "b0"].map(|name| format!("{name}.{GATEWAY_DOMAIN}")) {
                 ensure(world.gateway.forwarded.contains(&host), format!("7: {host} loses its route"))?;
             }
         }
@@ -225,7 +231,7 @@ impl CombinedRun {
     }
 
     fn save_export(&mut self) -> Verdict {
-        let file = self.player.export().map_err(|it| format!("5: the export is refused: {it}"))?;
+        let file = self.player.export().map_err(|error| format!("5: the export is refused: {error}"))?;
         self.export = Some(SavedExport { file, intent: self.intent.clone() });
         Ok(())
     }
@@ -307,7 +313,7 @@ fn base_spec(origin: Origin, world: &World) -> Value {
 }
 
 fn cluster_spec(file: &Exported) -> Value {
-    file.items.iter().find(|it| it["kind"] == "KafkaCluster").unwrap()["spec"].clone()
+    file.items.iter().find(|item| item["kind"] == "KafkaCluster").unwrap()["spec"].clone()
 }
 
 fn fault_step(fault: Fault) -> Step {

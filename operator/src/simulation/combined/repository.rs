@@ -56,7 +56,7 @@ impl Fact {
 pub fn is_effective(resource: Resource, facts: &Facts) -> bool {
     facts.contains(&Fact::Has(resource))
         && !resource.is_mistake()
-        && resource.tenant().is_none_or(|it| facts.contains(&Fact::Has(it)))
+        && resource.tenant().is_none_or(|tenant| facts.contains(&Fact::Has(tenant)))
 }
 
 pub fn signature(topic: Resource) -> String {
@@ -66,7 +66,8 @@ pub fn signature(topic: Resource) -> String {
 impl Repository {
     /// Has both teams, and no mistake.
     pub fn new(base_spec: Value, has_gateway: bool) -> Self {
-        let resources = Resource::all().filter(|it| !it.is_mistake() && *it != RedNew).map(Fact::Has);
+        let resources =
+            Resource::all().filter(|resource| !resource.is_mistake() && *resource != RedNew).map(Fact::Has);
         let writers = [Ada, Bob, RedApp, RedJob, RedNew, AdsUser].map(Fact::Writes);
         let facts = resources.chain(writers).chain([Fact::Shared]).collect();
         Self { facts, base_spec, has_gateway, ..Self::default() }
@@ -167,6 +168,6 @@ fn tenant_spec(tenant: Resource) -> Value {
 
 fn put_by_name(list: &mut Value, item: Value) {
     let list = list.as_array_mut().unwrap();
-    list.retain(|it| it["name"] != item["name"]);
+    list.retain(|existing| existing["name"] != item["name"]);
     list.push(item);
 }

@@ -24,10 +24,10 @@ fn requested_histories() -> Vec<CombinedHistory> {
 }
 
 fn short_report(history: &CombinedHistory, failure: &HistoryFailure) -> String {
-    let short = history
-        .clone()
-        .shortened(|it| run(it, None).is_err_and(|other| other.invariant() == failure.invariant()));
-    run(&short, None).err().map_or_else(|| failure.report(history), |it| it.report(&short))
+    let short = history.clone().shortened(|candidate| {
+        run(candidate, None).is_err_and(|other| other.invariant() == failure.invariant())
+    });
+    run(&short, None).err().map_or_else(|| failure.report(history), |shortest| shortest.report(&short))
 }
 
 #[test]
@@ -59,11 +59,12 @@ fn random_histories_keep_the_invariants() {
 fn assert_found(bug: Bug, expected: &str, needed: &[Action]) {
     let can_trigger = |history: &CombinedHistory| {
         let mut actions = history.actions.iter();
-        history.origin == Origin::OneNode && needed.iter().all(|needed| actions.any(|it| it == needed))
+        history.origin == Origin::OneNode
+            && needed.iter().all(|needed| actions.any(|action| action == needed))
     };
 
     for history in (0..BUG_SEEDS).map(CombinedHistory::generate).filter(can_trigger).take(BUG_ATTEMPTS) {
-        let violation = run(&history, Some(bug)).err().map(|it| it.violation).unwrap_or_default();
+        let violation = run(&history, Some(bug)).err().map(|failure| failure.violation).unwrap_or_default();
         println!("{bug:?}, seed {}: {violation}", history.seed);
         if violation.starts_with(expected) && run(&history, None).is_ok() {
             return;
@@ -98,7 +99,8 @@ fn the_search_finds_a_held_topic_that_goes_with_a_failed_undelete() {
 fn a_printed_history_replays_exactly() {
     let history = CombinedHistory::generate(0);
     let printed = serde_json::from_str(&serde_json::to_string(&history).unwrap()).unwrap();
-    let [first, second] = [history, printed].map(|it| run(&it, None).unwrap_or_else(|it| it.trace));
+    let [first, second] =
+        [history, printed].map(|history| run(&history, None).unwrap_or_else(|failure| failure.trace));
 
     assert_eq!(first.iter().zip(&second).find(|(first, second)| first != second), None);
     assert!(!first.is_empty() && first.len() == second.len());
@@ -107,9 +109,9 @@ fn a_printed_history_replays_exactly() {
 #[test]
 fn a_shortened_history_has_only_what_its_failure_needs() {
     let needed = [Action::Export, Action::ResumeGitOps];
-    let fails = |history: &CombinedHistory| needed.iter().all(|it| history.actions.contains(it));
+    let fails = |history: &CombinedHistory| needed.iter().all(|action| history.actions.contains(action));
     let mut histories = (0..BUG_SEEDS).map(CombinedHistory::generate);
-    let short = histories.find(|it| it.has_gateway && fails(it)).unwrap().shortened(fails);
+    let short = histories.find(|history| history.has_gateway && fails(history)).unwrap().shortened(fails);
 
     assert_eq!(short.actions, needed);
     assert!(!short.has_gateway);

@@ -37,7 +37,7 @@ impl CombinedRun {
 
         let mut world = self.world.lock();
         self.intent.settle(&self.repository, world.kafka().unwrap());
-        for topic in TOPIC_OWNERS.into_iter().filter(|it| is_effective(*it, &self.repository.facts)) {
+        for topic in TOPIC_OWNERS.into_iter().filter(|topic| is_effective(*topic, &self.repository.facts)) {
             world.ledger.deleted_topics.remove(topic.name());
         }
         drop(world);
@@ -69,7 +69,9 @@ impl CombinedRun {
     /// The owner does what the status of a restored resource advises, once that is as Git has it.
     fn follow_advice(&self) {
         let mut world = self.world.lock();
-        for resource in Resource::all().filter(|it| it.tenant().is_none() && self.repository.has(*it)) {
+        for resource in
+            Resource::all().filter(|resource| resource.tenant().is_none() && self.repository.has(*resource))
+        {
             let Some(object) = world.store.get(&resource.key()) else { continue };
             match text(&object.condition("Degraded")["reason"]) {
                 "AccessWithdrawn" => {
@@ -105,7 +107,7 @@ impl CombinedRun {
         }
 
         let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
-        for condition in ["Progressing", "Degraded"].map(|it| cluster.condition(it)) {
+        for condition in ["Progressing", "Degraded"].map(|type_| cluster.condition(type_)) {
             ensure(condition["status"] != "True", format!("the cluster has {condition}"))?;
         }
 
@@ -125,7 +127,7 @@ impl CombinedRun {
             return Err(format!("{} is out of sync", target.key));
         }
 
-        for resource in Resource::all().filter(|it| self.repository.has(*it)) {
+        for resource in Resource::all().filter(|resource| self.repository.has(*resource)) {
             self.check_status(world, resource)?;
             if resource.kind() == USERS && self.expected_reasons(resource) == ["Ready"] {
                 check_password(world, kafka, resource)?;
@@ -140,7 +142,7 @@ impl CombinedRun {
         let object = world.store.get(&resource.key()).unwrap();
         let ready = object.condition("Ready");
         let is_current = object["status"]["observedGeneration"] == object["metadata"]["generation"];
-        let is_expected = self.expected_reasons(resource).iter().any(|it| ready["reason"] == *it);
+        let is_expected = self.expected_reasons(resource).iter().any(|reason| ready["reason"] == *reason);
         ensure(is_current && is_expected, format!("{resource:?} has {ready}"))
     }
 
@@ -170,14 +172,14 @@ fn check_password(world: &World, kafka: &Kafka, user: Resource) -> Verdict {
         return Ok(());
     };
     let password = secret_text(world, &user.key().sibling(SECRETS, user.name()), "password");
-    let can_log_in = password.is_some_and(|it| Mechanism::Sha512.is_of(stored, &it));
+    let can_log_in = password.is_some_and(|password| Mechanism::Sha512.is_of(stored, &password));
     ensure(can_log_in, format!("{} cannot log in with its Secret", user.name()))
 }
 
 /// A tenant lists the principals under its prefix that have no resource.
 fn check_listed(world: &World, user: Resource) -> Verdict {
-    let Some(tenant) = user.tenant().and_then(|it| world.store.get(&it.key())) else { return Ok(()) };
+    let Some(tenant) = user.tenant().and_then(|tenant| world.store.get(&tenant.key())) else { return Ok(()) };
     let is_listed =
-        items(&tenant["status"]["unmanagedUsers"]).iter().any(|it| text(it).ends_with(user.name()));
+        items(&tenant["status"]["unmanagedUsers"]).iter().any(|entry| text(entry).ends_with(user.name()));
     ensure(is_listed, format!("{} does not list {}", tenant.key, user.name()))
 }

@@ -15,22 +15,22 @@ pub async fn serve(peer: &Peer, stream: Box<dyn Stream>) -> io::Result<()> {
     let mut head = String::new();
     while stream.read_line(&mut head).await? > 2 {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-    let mut body = vec![0; length.map_or(0, |it| it.parse().unwrap())];
+    let mut body = vec![0; length.map_or(0, |text| text.parse().unwrap())];
     stream.read_exact(&mut body).await?;
     let [method, path, ..] = head.split(' ').collect::<Vec<_>>()[..] else { return Ok(()) };
 
     peer.transmit().await;
     let now = peer.world.lock().now;
-    let (status, answer) = peer.with(|kafka| kafka.answer_admin(peer.id, (method, path), &body, now));
+    let (status, json) = peer.with(|kafka| kafka.answer_admin(peer.id, (method, path), &body, now));
     if method != "GET" {
         peer.world
             .lock()
-            .operator_wrote(format!("{method} {path} {}: {answer}", String::from_utf8_lossy(&body)));
+            .operator_wrote(format!("{method} {path} {}: {json}", String::from_utf8_lossy(&body)));
     }
 
     peer.transmit().await;
-    let answer = answer.to_string();
-    let response = format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\n\r\n{answer}", answer.len());
+    let json = json.to_string();
+    let response = format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\n\r\n{json}", json.len());
     stream.write_all(response.as_bytes()).await?;
     stream.shutdown().await
 }
@@ -38,7 +38,7 @@ pub async fn serve(peer: &Peer, stream: Box<dyn Stream>) -> io::Result<()> {
 impl Kafka {
     fn answer_admin(&mut self, id: i32, request: (&str, &str), body: &[u8], now: Ms) -> (u16, Value) {
         let node = &self.nodes[&id];
-        let answer = match request {
+        let response = match request {
             (_, path) if path.starts_with(admin::PERMIT) && self.leader != Some(id) => {
                 return (421, json!(NotActive { active_controller: self.leader }));
             }
@@ -61,14 +61,14 @@ impl Kafka {
             ("GET", admin::ADDRESSES) => json!(node.addresses),
             ("PUT", admin::ADDRESSES) => {
                 self.nodes.get_mut(&id).unwrap().addresses = serde_json::from_slice(body).unwrap();
-                if self.leader.is_some() && self.serving().any(|it| it == id) {
+                if self.leader.is_some() && self.serving().any(|broker| broker == id) {
                     self.register(id, false);
                 }
                 Value::Null
             }
             _ => panic!("{request:?} is not modeled"),
         };
-        (200, answer)
+        (200, response)
     }
 
     fn caught_up(&self, id: i32, now: Ms) -> CaughtUp {
@@ -95,7 +95,9 @@ impl Kafka {
     fn load(&self, id: i32) -> admin::LoadReport {
         let space = admin::FileSystemSpace { total: 5 << 30, usable: 4 << 30 };
         let mut report = admin::LoadReport { file_systems: vec![space], ..Default::default() };
-        for (topic, index, _) in self.partitions().filter(|(_, _, it)| it.replicas.contains(&id)) {
+        for (topic, index, _) in
+            self.partitions().filter(|(_, _, partition)| partition.replicas.contains(&id))
+        {
             let name = topic.name.to_string();
             let size = 1_u64 << (20 + name.bytes().map(u32::from).sum::<u32>() % 10);
             report.replicas.entry(name).or_default().insert(index, admin::ReplicaLoad(size, 0, 0));

@@ -25,7 +25,7 @@ impl Kafka {
                 && covers(acl, topic)
         };
         let mut acls = self.image.security.acls.values().filter(applies).peekable();
-        acls.peek().is_some() && acls.all(|it| it.permission_type == ALLOW)
+        acls.peek().is_some() && acls.all(|acl| acl.permission_type == ALLOW)
     }
 }
 

@@ -60,7 +60,7 @@ impl World {
 
     /// The ID of a cluster that has all the brokers for its restore, and the point to restore.
     fn due_restore(&self) -> Option<(String, RestorePoint)> {
-        let kafka = self.kafka().filter(|it| it.leader.is_some() && it.awaits_restore())?;
+        let kafka = self.kafka().filter(|kafka| kafka.leader.is_some() && kafka.awaits_restore())?;
         let config = &kafka.nodes[&kafka.serving().next()?].config.restore;
         assert!(config.time.is_none(), "a restore to an earlier point is not modeled");
 
@@ -105,9 +105,12 @@ impl World {
 
         self.clusters
             .iter()
-            .filter(|(id, it)| id.as_str() != cluster && !it.backup.points.is_empty())
-            .filter(|(_, it)| it.backup.name.is_none() || it.backup.name == own.backup.name)
-            .map(|(id, it)| EarlierBackup { cluster_id: id.clone(), is_named: it.backup.name.is_some() })
+            .filter(|(id, other)| id.as_str() != cluster && !other.backup.points.is_empty())
+            .filter(|(_, other)| other.backup.name.is_none() || other.backup.name == own.backup.name)
+            .map(|(id, other)| EarlierBackup {
+                cluster_id: id.clone(),
+                is_named: other.backup.name.is_some(),
+            })
             .collect()
     }
 }
@@ -119,12 +122,12 @@ impl Kafka {
 
     /// Whether the newest point has the current metadata.
     pub fn is_backed_up(&self) -> bool {
-        self.backup.points.last().is_some_and(|it| it.offset == self.end())
+        self.backup.points.last().is_some_and(|point| point.offset == self.end())
     }
 
     /// Whether the brokers serve no client yet, because they have a backup to restore.
     pub(super) fn awaits_restore(&self) -> bool {
-        self.nodes.values().any(|it| it.config.restore.brokers > 0)
+        self.nodes.values().any(|node| node.config.restore.brokers > 0)
             && state::restored_point(&self.image).is_none()
     }
 
@@ -132,26 +135,26 @@ impl Kafka {
         let Some(coordinator) = self.backup_coordinator() else { return };
         let id = coordinator.id;
         let interval = coordinator.config.backup.interval_ms;
-        if self.backup.points.last().is_none_or(|it| now().0 >= it.time.0 + interval) {
+        if self.backup.points.last().is_none_or(|point| now().0 >= point.time.0 + interval) {
             drop(self.take_point(id));
         }
     }
 
     fn backup_coordinator(&self) -> Option<&Node> {
-        self.nodes.get(&self.serving().next()?).filter(|it| it.is_ready && it.config.backup.is_enabled)
+        self.nodes.get(&self.serving().next()?).filter(|node| node.is_ready && node.config.backup.is_enabled)
     }
 
     fn take_point(&mut self, broker: i32) -> Result<TimestampMs, BackupError> {
         if self.object_store.is_down {
             return Err(BackupError::unavailable("the store does not respond"));
         }
-        if self.leader.is_none() || self.backup_coordinator().is_none_or(|it| it.id != broker) {
+        if self.leader.is_none() || self.backup_coordinator().is_none_or(|node| node.id != broker) {
             return Err(BackupError::unavailable("this broker does not coordinate the backup"));
         }
 
         let time = now();
         let offset = self.end();
-        match self.backup.points.last_mut().filter(|it| it.offset == offset) {
+        match self.backup.points.last_mut().filter(|point| point.offset == offset) {
             Some(point) => point.time = time,
             None => {
                 self.backup.points.push(RestorePoint { time, offset, image: Arc::new(self.image.clone()) });
@@ -161,11 +164,11 @@ impl Kafka {
     }
 
     fn backup_status(&self, broker: i32) -> BackupStatus {
-        let is_coordinator = self.backup_coordinator().is_some_and(|it| it.id == broker);
-        let is_enabled = self.nodes.get(&broker).is_some_and(|it| it.config.backup.is_enabled);
+        let is_coordinator = self.backup_coordinator().is_some_and(|node| node.id == broker);
+        let is_enabled = self.nodes.get(&broker).is_some_and(|node| node.config.backup.is_enabled);
         BackupStatus {
             is_coordinator,
-            newest_point: self.backup.points.last().filter(|_| is_coordinator).map(|it| it.time),
+            newest_point: self.backup.points.last().filter(|_| is_coordinator).map(|point| point.time),
             restored_point: state::restored_point(&self.image),
             details: StatusDetails { is_enabled, holds: state::holds(&self.image), ..Default::default() },
             ..Default::default()
@@ -178,7 +181,7 @@ impl Kafka {
         self.append(StateEntry::set(CLUSTER, state::FIRST_PRODUCER_ID, &1).record());
 
         // The model has no records, so the internal topics can be new.
-        for topic in point.image.topics.iter().filter(|it| !it.name.starts_with("__")) {
+        for topic in point.image.topics.iter().filter(|topic| !topic.name.starts_with("__")) {
             self.copy_topic(point, topic, &topic.name, topic.id, rng);
         }
     }

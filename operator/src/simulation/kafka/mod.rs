@@ -109,15 +109,17 @@ impl Kafka {
     pub fn tick(&mut self, now: Ms, rng: &mut Rng) {
         self.elect(now, rng);
         let is_led = self.leader.is_some();
-        for node in self.nodes.values_mut().filter(|it| !it.config.roles.broker) {
+        for node in self.nodes.values_mut().filter(|node| !node.config.roles.broker) {
             node.is_ready = is_led;
         }
 
         if is_led {
             self.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.heartbeat(id, now));
             let brokers = self.image.cluster.brokers.values();
-            let silent: Vec<_> =
-                brokers.filter(|it| !it.fenced && self.broker(it.id).is_none()).map(|it| it.id).collect();
+            let silent: Vec<_> = brokers
+                .filter(|broker| !broker.fenced && self.broker(broker.id).is_none())
+                .map(|broker| broker.id)
+                .collect();
             // The session times out after a few seconds.
             silent.into_iter().filter(|_| rng.one_in(4)).for_each(|id| self.change_broker(id, 1, 0));
 
@@ -136,7 +138,7 @@ impl Kafka {
     /// The process that holds a broker's registration.
     pub fn broker(&self, id: i32) -> Option<&Node> {
         let epoch = self.image.broker(id)?.epoch;
-        self.nodes.get(&id).filter(|it| it.epoch == Some(epoch))
+        self.nodes.get(&id).filter(|node| node.epoch == Some(epoch))
     }
 
     /// The brokers that clients can use.
@@ -156,9 +158,9 @@ impl Kafka {
         let runs = |voter: &&Voter| {
             self.nodes
                 .get(&voter.id)
-                .is_some_and(|it| it.config.roles.controller && it.directory == voter.directory_id)
+                .is_some_and(|node| node.config.roles.controller && node.directory == voter.directory_id)
         };
-        self.voters.iter().flat_map(VoterSet::iter).filter(runs).map(|it| it.id).collect()
+        self.voters.iter().flat_map(VoterSet::iter).filter(runs).map(|voter| voter.id).collect()
     }
 
     /// The active controller's value of a broker property, dynamic defaults included.
@@ -166,7 +168,7 @@ impl Kafka {
         let cluster = self.image.configs.default_broker();
         let fixed = &self.controller()?.settings;
         let layers = BrokerLayers { cluster: &*cluster, ..BrokerLayers::fixed(fixed) };
-        layers.synonyms(&[key]).into_iter().next().map(|it| it.value)
+        layers.synonyms(&[key]).into_iter().next().map(|synonym| synonym.value)
     }
 
     fn controller(&self) -> Option<&Config> {
@@ -187,7 +189,7 @@ impl Kafka {
     fn heartbeat(&mut self, id: i32, now: Ms) {
         let node = &self.nodes[&id];
         let registration = self.broker(id).and(self.image.broker(id));
-        match registration.map(|it| (it.fenced, it.in_controlled_shutdown)) {
+        match registration.map(|broker| (broker.fenced, broker.in_controlled_shutdown)) {
             _ if !node.config.roles.broker => {}
             None if node.stopping_since.is_none() && node.epoch.is_none() => self.register(id, true),
             Some((false, false)) if node.stopping_since.is_some() => self.change_broker(id, 0, 1),
@@ -220,7 +222,7 @@ impl Kafka {
             ..Default::default()
         };
 
-        if self.image.broker(id).is_some_and(|it| it.log_dirs != record.log_dirs) {
+        if self.image.broker(id).is_some_and(|broker| broker.log_dirs != record.log_dirs) {
             self.replace_directory(id);
         }
         self.append(record);

@@ -72,22 +72,22 @@ pub async fn connect_admin(
 
     let attempt = Handshake { client, server, name, hour: unix_time().as_secs() / 3600 };
     let last = peer.with(|kafka| kafka.nodes[&peer.id].last_handshake.clone());
-    let shown = match last.filter(|it| it.0 == attempt) {
+    let presented = match last.filter(|cached| cached.0 == attempt) {
         Some(last) => Some(last.1.clone()),
-        None => attempt.perform().inspect(|shown| {
-            let last = Some(Arc::new((attempt, shown.clone())));
+        None => attempt.perform().inspect(|presented| {
+            let last = Some(Arc::new((attempt, presented.clone())));
             peer.with(|kafka| kafka.nodes.get_mut(&peer.id).unwrap().last_handshake = last);
         }),
     };
 
-    let is_authenticated = shown.is_some();
+    let is_authenticated = presented.is_some();
     let stream = open(&peer.clone(), move |stream| async move {
         match is_authenticated {
             true => admin_port::serve(&peer, Box::new(stream)).await,
             false => accept(&peer, true, stream).await,
         }
     });
-    Ok((stream, shown))
+    Ok((stream, presented))
 }
 
 /// All that decides whether a TLS handshake with an admin port succeeds.
@@ -180,27 +180,27 @@ impl World {
             // The old name of an adopted node. Its EndpointSlice is named after the Service that it leads to.
             [hostname, _, namespace, "svc"] => {
                 let slices = self.store.list("endpointslices", namespace);
-                let alias = slices.iter().find(|it| it["endpoints"][0]["hostname"] == hostname)?;
+                let alias = slices.iter().find(|slice| slice["endpoints"][0]["hostname"] == hostname)?;
                 return self.route(&format!("{}.{namespace}.svc", alias.key.name), port);
             }
             [name, namespace, "svc"] => {
                 let service = self.store.get(&Key::new(SERVICES, namespace, name))?;
                 let spec = &service["spec"];
-                let target = &items(&spec["ports"]).iter().find(|it| it["port"] == port)?["targetPort"];
-                port = target.as_u64().map_or(port, |it| it.try_into().unwrap());
-                let selects = |it: &&Sandbox| {
+                let target = &items(&spec["ports"]).iter().find(|entry| entry["port"] == port)?["targetPort"];
+                port = target.as_u64().map_or(port, |number| number.try_into().unwrap());
+                let selects = |sandbox: &&Sandbox| {
                     let mut selector = spec["selector"].as_object().unwrap().iter();
-                    selector.all(|(key, value)| it.pod["metadata"]["labels"][key] == *value)
+                    selector.all(|(key, value)| sandbox.pod["metadata"]["labels"][key] == *value)
                         && (spec["publishNotReadyAddresses"] == true
-                            || (it.pod.is_ready() && !it.pod.is_terminating()))
+                            || (sandbox.pod.is_ready() && !sandbox.pod.is_terminating()))
                 };
                 self.sandboxes
                     .values()
-                    .filter(|it| it.pod.key.namespace == namespace)
+                    .filter(|sandbox| sandbox.pod.key.namespace == namespace)
                     .filter(selects)
                     .collect()
             }
-            _ => self.sandboxes.values().filter(|it| it.pod["status"]["podIP"] == host).collect(),
+            _ => self.sandboxes.values().filter(|sandbox| sandbox.pod["status"]["podIP"] == host).collect(),
         };
 
         let sandbox = endpoints.get(self.rng.below(endpoints.len()))?;

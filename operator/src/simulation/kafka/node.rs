@@ -56,17 +56,20 @@ pub struct Node {
 impl Node {
     pub fn new(config: Config, directory: Uuid, now: Ms, rng: &mut Rng) -> Self {
         let address = |name: &ListenerName| {
-            let advertised = config.advertised_listeners.iter().find(|it| it.name == *name);
-            (name.to_string(), advertised.map(|it| Address { host: it.host.clone(), port: it.port }))
+            let advertised = config.advertised_listeners.iter().find(|listener| listener.name == *name);
+            (
+                name.to_string(),
+                advertised.map(|listener| Address { host: listener.host.clone(), port: listener.port }),
+            )
         };
-        let bound = config.listeners.iter().map(|it| &it.name);
+        let bound = config.listeners.iter().map(|listener| &listener.name);
         let recovered_at = now + 500 + rng.next_u64() % 4000;
 
         Self {
             id: config.node_id,
             directory,
             addresses: Addresses(
-                bound.filter(|it| !config.controller_listener_names.contains(it)).map(address).collect(),
+                bound.filter(|name| !config.controller_listener_names.contains(name)).map(address).collect(),
             ),
             initial: config.clone(),
             config,
@@ -89,7 +92,8 @@ impl Node {
 
     /// Reads the mounted Secret. Files that are not valid leave the previous ones in effect.
     pub fn load(&mut self, mounted: Arc<Object>) {
-        if self.secret.replace(Arc::clone(&mounted)).is_some_and(|it| Arc::ptr_eq(&it, &mounted)) {
+        if self.secret.replace(Arc::clone(&mounted)).is_some_and(|previous| Arc::ptr_eq(&previous, &mounted))
+        {
             return;
         }
 
@@ -132,30 +136,33 @@ impl Node {
     /// Whether the node enforces a security setting, named as in `status.security.protections`.
     pub fn enforces(&self, protection: &str) -> bool {
         let config = &self.config;
-        let Some((listener, what)) = protection.split_once('.') else {
+        let Some((listener, setting)) = protection.split_once('.') else {
             return match protection {
                 "nodes" => !config.takes_plain_text_from_nodes,
-                _ => config.authorizer.as_ref().is_some_and(|it| !it.is_trial && !it.allows_without_acls),
+                _ => config
+                    .authorizer
+                    .as_ref()
+                    .is_some_and(|authorizer| !authorizer.is_trial && !authorizer.allows_without_acls),
             };
         };
 
         let name = ListenerName::new(listener);
-        match what {
-            _ if config.listeners.iter().all(|it| it.name != name) => true,
-            "tls" => config.tls.get(&name).is_some_and(|it| !it.takes_plain_text),
+        match setting {
+            _ if config.listeners.iter().all(|bound| bound.name != name) => true,
+            "tls" => config.tls.get(&name).is_some_and(|tls| !tls.takes_plain_text),
             _ => match config.sasl.listeners.get(&name) {
                 Some(sasl) => !sasl.takes_anonymous,
                 None => config
                     .tls
                     .get(&name)
-                    .is_some_and(|it| it.client_auth == ottla_config::ClientAuth::Required),
+                    .is_some_and(|tls| tls.client_auth == ottla_config::ClientAuth::Required),
             },
         }
     }
 
     /// A broker accepts connections only once it is unfenced.
     pub fn listens_on(&self, port: u16) -> bool {
-        let is_bound = self.config.listeners.iter().any(|it| it.port == port);
+        let is_bound = self.config.listeners.iter().any(|listener| listener.port == port);
         match i32::from(port) {
             names::ADMIN_PORT => true,
             names::CONTROLLER_PORT => is_bound,

@@ -44,12 +44,14 @@ impl Kafka {
 
     /// Whether the active controller accepts `remote.storage.enable=true`.
     pub(super) fn allows_tiering(&self) -> bool {
-        self.leader.and_then(|id| self.nodes.get(&id)).is_some_and(|it| it.config.remote_storage.is_enabled)
+        self.leader
+            .and_then(|id| self.nodes.get(&id))
+            .is_some_and(|node| node.config.remote_storage.is_enabled)
     }
 
     pub(super) fn run_tiering(&mut self, rng: &mut Rng) {
         let enabled =
-            self.serving().map(|id| &self.nodes[&id]).find(|it| it.config.remote_storage.is_enabled);
+            self.serving().map(|id| &self.nodes[&id]).find(|node| node.config.remote_storage.is_enabled);
         let Some(node) = enabled else { return };
         let config = &node.config.remote_storage;
         let replicas = config.metadata_replication_factor.try_into().ok();
@@ -57,16 +59,20 @@ impl Kafka {
 
         // During the rolling restart that enables tiering, a node may still start without it.
         let is_rolled_out = self.nodes.len() == self.image.cluster.brokers.len()
-            && self.nodes.values().all(|it| self.store_report(it).state == StoreState::Ready);
+            && self.nodes.values().all(|node| self.store_report(node).state == StoreState::Ready);
         if metadata::tiered_topics(&self.image).next().is_none() {
             self.object_store.uploaded_to = None;
         } else if is_rolled_out && self.object_store.uploaded_to.is_none() {
             self.object_store.uploaded_to = node.store_location();
         }
 
-        let takeover =
-            self.image.configs.default_broker().get("ottla.remote.takeover").map(|it| it.parse().unwrap());
-        self.object_store.foreign_claim.take_if(|it| Some(*it) == takeover);
+        let takeover = self
+            .image
+            .configs
+            .default_broker()
+            .get("ottla.remote.takeover")
+            .map(|value| value.parse().unwrap());
+        self.object_store.foreign_claim.take_if(|claim| Some(*claim) == takeover);
 
         for name in INTERNAL_TOPICS {
             if self.create_topic(name, 1, replicas, rng).is_ok() {

@@ -17,16 +17,15 @@ const MIN_ISR: &str = "min.insync.replicas";
 
 impl Kafka {
     pub fn partitions(&self) -> impl Iterator<Item = (&Arc<TopicImage>, i32, &PartitionImage)> {
-        self.image
-            .topics
-            .iter()
-            .flat_map(|topic| topic.partitions.iter().map(move |(index, it)| (topic, *index, &**it)))
+        self.image.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(move |(index, partition)| (topic, *index, &**partition))
+        })
     }
 
     /// The effective `min.insync.replicas`, which is at most the number of replicas.
     pub fn min_isr(&self, topic: &str, partition: &PartitionImage) -> usize {
         let own = self.image.configs.topic(topic).get(MIN_ISR).map(ToString::to_string);
-        let configured = own.or_else(|| self.setting(MIN_ISR)).map_or(1, |it| it.parse().unwrap());
+        let configured = own.or_else(|| self.setting(MIN_ISR)).map_or(1, |value| value.parse().unwrap());
         partition.replicas.len().min(configured)
     }
 
@@ -67,8 +66,9 @@ impl Kafka {
 
     /// Adds a partition. Fenced brokers are used only if there are too few others.
     pub(super) fn place(&mut self, topic_id: Uuid, partition_id: i32, count: usize, rng: &mut Rng) {
-        let is_active =
-            |id: &i32| self.image.active_broker(*id).is_some_and(|it| !self.lost_epochs.contains(&it.epoch));
+        let is_active = |id: &i32| {
+            self.image.active_broker(*id).is_some_and(|broker| !self.lost_epochs.contains(&broker.epoch))
+        };
         let mut replicas: Vec<_> = self.image.cluster.brokers.keys().copied().collect();
         let first = rng.below(replicas.len());
         replicas.rotate_left(first);
@@ -102,10 +102,15 @@ impl Kafka {
     }
 
     pub(super) fn maintain_partitions(&mut self, now: Ms, rng: &mut Rng) {
-        let next = |(topic, index, it): (&Arc<TopicImage>, i32, &PartitionImage)| {
-            let is_settled = it.isr.len() == it.replicas.len() && it.leader >= 0 && !it.is_reassigning();
-            let is_due = !is_settled || it.isr.iter().any(|id| self.image.active_broker(*id).is_none());
-            is_due.then(|| (topic.id, index, self.next_state(it, now, rng))).filter(|(_, _, next)| next != it)
+        let next = |(topic, index, partition): (&Arc<TopicImage>, i32, &PartitionImage)| {
+            let is_settled = partition.isr.len() == partition.replicas.len()
+                && partition.leader >= 0
+                && !partition.is_reassigning();
+            let is_due =
+                !is_settled || partition.isr.iter().any(|id| self.image.active_broker(*id).is_none());
+            is_due
+                .then(|| (topic.id, index, self.next_state(partition, now, rng)))
+                .filter(|(_, _, next)| next != partition)
         };
         let changed: Vec<_> = self.partitions().filter_map(next).collect();
         changed.into_iter().for_each(|(topic, index, next)| self.put(topic, index, next));
@@ -127,7 +132,7 @@ impl Kafka {
         }
 
         for id in partition.replicas.iter().filter(|id| !partition.isr.contains(id) && is_active(id)) {
-            let has_caught_up = self.broker(*id).is_some_and(|it| now >= it.caught_up_at);
+            let has_caught_up = self.broker(*id).is_some_and(|broker| now >= broker.caught_up_at);
             if self.broker(next.leader).is_some()
                 && has_caught_up
                 && (!next.adding_replicas.contains(id) || rng.one_in(4))
@@ -202,8 +207,9 @@ impl Kafka {
     /// A broker has come back with an empty directory. Where it was the last in-sync replica, it stays in the
     /// ISR, and the partition is offline.
     pub(super) fn replace_directory(&mut self, id: i32) {
-        let last = self.partitions().filter(|(_, _, it)| it.isr == [id]);
-        let last: Vec<_> = last.map(|(topic, index, it)| (topic.id, index, it.clone())).collect();
+        let last = self.partitions().filter(|(_, _, partition)| partition.isr == [id]);
+        let last: Vec<_> =
+            last.map(|(topic, index, partition)| (topic.id, index, partition.clone())).collect();
         self.drop_from_isrs(id);
         for (topic, index, mut it) in last {
             (it.leader, it.directories) = (-1, vec![directory_id::LOST; it.replicas.len()]);
@@ -219,11 +225,11 @@ impl Kafka {
 
     /// A broker's directory has failed, or it has come back with an empty one.
     pub fn drop_from_isrs(&mut self, id: i32) {
-        let affected = self.partitions().filter(|(_, _, it)| it.isr.contains(&id));
+        let affected = self.partitions().filter(|(_, _, partition)| partition.isr.contains(&id));
         for (topic, index, mut next) in
-            affected.map(|(topic, index, it)| (topic.id, index, it.clone())).collect::<Vec<_>>()
+            affected.map(|(topic, index, partition)| (topic.id, index, partition.clone())).collect::<Vec<_>>()
         {
-            next.isr.retain(|it| *it != id);
+            next.isr.retain(|replica| *replica != id);
             next.leader = if next.leader == id { -1 } else { next.leader };
             self.put(topic, index, next);
         }

@@ -31,32 +31,36 @@ impl Kafka {
         }
 
         let brokers = &self.image.cluster.brokers;
-        let stopped = brokers.values().filter(|it| it.in_controlled_shutdown).map(|it| it.id);
-        let away: BTreeSet<_> =
+        let stopped = brokers.values().filter(|broker| broker.in_controlled_shutdown).map(|broker| broker.id);
+        let unavailable: BTreeSet<_> =
             stopped.chain(self.permits.granted.keys().copied()).filter(|id| *id != node).collect();
-        let mut blockers: Vec<_> = away.iter().map(|node| Blocker::Away { node: *node }).collect();
+        let mut blockers: Vec<_> = unavailable.iter().map(|node| Blocker::Away { node: *node }).collect();
         if now < self.permits.silent_until && (brokers.len() > 1 || self.voter_count() > 1) {
             blockers.push(Blocker::NewController { for_ms: self.permits.silent_until - now });
         }
-        let (harm, cost) = self.without(node, &away);
+        let (harm, cost) = self.without(node, &unavailable);
         blockers.extend(harm);
         if !blockers.is_empty() {
             return Permit::Refused { count: blockers.len(), blockers };
         }
 
-        self.permits.granted.insert(node, (now + LEASE, self.nodes.get(&node).map_or(0, |it| it.started)));
+        self.permits
+            .granted
+            .insert(node, (now + LEASE, self.nodes.get(&node).map_or(0, |process| process.started)));
         Permit::Granted { for_ms: LEASE, cost }
     }
 
-    /// What breaks if `node` stops while the nodes in `away` are missing. Harm that no waiting avoids is a
+    /// What breaks if `node` stops while the nodes in `unavailable` are missing. Harm that no waiting avoids is a
     /// cost, not a blocker.
-    fn without(&self, node: i32, away: &BTreeSet<i32>) -> (Vec<Blocker>, Cost) {
+    fn without(&self, node: i32, unavailable: &BTreeSet<i32>) -> (Vec<Blocker>, Cost) {
         let mut blockers = Vec::new();
         let mut cost = Cost::default();
-        let stays = |id: &i32| *id != node && !away.contains(id);
+        let stays = |id: &i32| *id != node && !unavailable.contains(id);
         let serves = self.image.active_broker(node).is_some();
 
-        for (topic, index, it) in self.partitions().filter(|(_, _, it)| serves && it.isr.contains(&node)) {
+        for (topic, index, it) in
+            self.partitions().filter(|(_, _, state)| serves && state.isr.contains(&node))
+        {
             let partition = format!("{}-{index}", topic.name);
             let min_isr = self.min_isr(&topic.name, it);
             let in_sync: Vec<_> = it.isr.iter().copied().filter(stays).collect();
@@ -88,17 +92,17 @@ impl Kafka {
     }
 
     fn is_back(&self, id: i32) -> bool {
-        let votes = self.voters.as_ref().is_some_and(|it| it.get(id).is_some());
-        (self.image.broker(id).is_none() || self.serving().any(|it| it == id))
+        let votes = self.voters.as_ref().is_some_and(|voters| voters.get(id).is_some());
+        (self.image.broker(id).is_none() || self.serving().any(|broker| broker == id))
             && (!votes || self.live_voters().contains(&id))
             && self.lagging(id).is_empty()
     }
 
     /// The partitions with a leader in which a broker is not in sync.
     pub(super) fn lagging(&self, id: i32) -> Vec<String> {
-        let all = self
-            .partitions()
-            .filter(|(_, _, it)| it.leader >= 0 && it.replicas.contains(&id) && !it.isr.contains(&id));
+        let all = self.partitions().filter(|(_, _, partition)| {
+            partition.leader >= 0 && partition.replicas.contains(&id) && !partition.isr.contains(&id)
+        });
         all.map(|(topic, index, _)| format!("{}-{index}", topic.name)).collect()
     }
 }

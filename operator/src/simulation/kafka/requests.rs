@@ -30,7 +30,7 @@ macro_rules! message {
 pub(super) use message;
 
 pub fn code(result: Result<(), ErrorCode>) -> i16 {
-    result.err().map_or(0, |it| it.code())
+    result.err().map_or(0, |error| error.code())
 }
 
 struct Frame {
@@ -67,15 +67,15 @@ pub async fn serve(peer: &Peer, mut stream: Box<dyn Stream>, is_tls: bool) -> io
             await_records(peer, &frame.decode()).await;
         }
         peer.transmit().await;
-        let answer = peer.world.lock().handle(peer, key, &frame);
-        let Some(answer) = answer else {
+        let response = peer.world.lock().handle(peer, key, &frame);
+        let Some(response) = response else {
             // No controller is active, so the request times out.
             tokio::time::sleep(Duration::from_secs(3)).await;
             return Ok(());
         };
 
         peer.world.while_operator_runs().await;
-        stream.write_all(&answer).await?;
+        stream.write_all(&response).await?;
         // TLS holds back what does not fit into the stream's buffer.
         stream.flush().await?;
     }
@@ -93,7 +93,7 @@ async fn await_records(peer: &Peer, request: &FetchRequest) {
 impl World {
     fn handle(&mut self, peer: &Peer, key: ApiKey, frame: &Frame) -> Option<Bytes> {
         if key == ApiKey::DescribeCluster && BackupRequest::is_in(&frame.decode()) {
-            return Some(frame.answer(|it: DescribeClusterRequest| self.answer_backup(peer, &it)));
+            return Some(frame.answer(|request: DescribeClusterRequest| self.answer_backup(peer, &request)));
         }
 
         let kafka = self.clusters.get_mut(&peer.cluster).unwrap();
@@ -102,7 +102,7 @@ impl World {
         let is_led = kafka.leader.is_some_and(|id| kafka.nodes.contains_key(&id));
         let read = match key {
             ApiKey::ApiVersions => frame.answer(versions),
-            ApiKey::Fetch => frame.answer(|it| kafka.fetch(peer.id, &it)),
+            ApiKey::Fetch => frame.answer(|request| kafka.fetch(peer.id, &request)),
             ApiKey::Metadata => frame.answer(|_: MetadataRequest| {
                 message!(MetadataResponse { cluster_id: Some(kafka.image.cluster_id.clone()) })
             }),
@@ -110,11 +110,13 @@ impl World {
                 let id = kafka.described_id.map_or_else(|| kafka.image.cluster_id.clone(), Into::into);
                 message!(DescribeClusterResponse { cluster_id: id })
             }),
-            ApiKey::DescribeConfigs => frame.answer(|it| kafka.describe_configs(it)),
+            ApiKey::DescribeConfigs => frame.answer(|request| kafka.describe_configs(request)),
             ApiKey::DescribeLogDirs => frame.answer(log_directories),
-            ApiKey::DescribeAcls => frame.answer(|it| kafka.describe_acls(&it)),
-            ApiKey::DescribeUserScramCredentials => frame.answer(|it| kafka.describe_credentials(it)),
-            ApiKey::DescribeDelegationToken => frame.answer(|it| kafka.describe_tokens(&it)),
+            ApiKey::DescribeAcls => frame.answer(|request| kafka.describe_acls(&request)),
+            ApiKey::DescribeUserScramCredentials => {
+                frame.answer(|request| kafka.describe_credentials(request))
+            }
+            ApiKey::DescribeDelegationToken => frame.answer(|request| kafka.describe_tokens(&request)),
             _ if !is_led => return None,
             ApiKey::DescribeQuorum => frame.answer(|_: DescribeQuorumRequest| kafka.describe_quorum()),
             _ => {
@@ -152,41 +154,43 @@ fn log_directories(_: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
 impl Kafka {
     fn change(&mut self, key: ApiKey, frame: &Frame, rng: &mut Rng) -> Bytes {
         match key {
-            ApiKey::CreateTopics => frame.answer(|it| self.create_topics(it, rng)),
-            ApiKey::CreatePartitions => frame.answer(|it| self.create_partitions(it, rng)),
-            ApiKey::DeleteTopics => frame.answer(|it| self.delete_topics(it)),
-            ApiKey::IncrementalAlterConfigs => frame.answer(|it| self.alter_configs(it)),
-            ApiKey::AlterPartitionReassignments => frame.answer(|it| self.alter_reassignments(it)),
-            ApiKey::ElectLeaders => frame.answer(|it: ElectLeadersRequest| {
-                for topic in it.topic_partitions.unwrap() {
+            ApiKey::CreateTopics => frame.answer(|request| self.create_topics(request, rng)),
+            ApiKey::CreatePartitions => frame.answer(|request| self.create_partitions(request, rng)),
+            ApiKey::DeleteTopics => frame.answer(|request| self.delete_topics(request)),
+            ApiKey::IncrementalAlterConfigs => frame.answer(|request| self.alter_configs(request)),
+            ApiKey::AlterPartitionReassignments => frame.answer(|request| self.alter_reassignments(request)),
+            ApiKey::ElectLeaders => frame.answer(|request: ElectLeadersRequest| {
+                for topic in request.topic_partitions.unwrap() {
                     topic.partitions.iter().for_each(|index| self.elect_preferred(&topic.topic, *index));
                 }
                 ElectLeadersResponse::default()
             }),
-            ApiKey::AssignReplicasToDirs => frame.answer(|it: AssignReplicasToDirsRequest| {
-                let broker = self.image.broker(it.broker_id).unwrap();
-                assert_eq!((broker.epoch, broker.log_dirs[0]), (it.broker_epoch, it.directories[0].id));
-                for topic in &it.directories[0].topics {
-                    topic
-                        .partitions
-                        .iter()
-                        .for_each(|it| self.assign_directory(topic.topic_id, it.partition_index));
+            ApiKey::AssignReplicasToDirs => frame.answer(|request: AssignReplicasToDirsRequest| {
+                let broker = self.image.broker(request.broker_id).unwrap();
+                assert_eq!(
+                    (broker.epoch, broker.log_dirs[0]),
+                    (request.broker_epoch, request.directories[0].id)
+                );
+                for topic in &request.directories[0].topics {
+                    topic.partitions.iter().for_each(|partition| {
+                        self.assign_directory(topic.topic_id, partition.partition_index)
+                    });
                 }
                 AssignReplicasToDirsResponse::default()
             }),
-            ApiKey::AddRaftVoter => frame.answer(|it: AddRaftVoterRequest| {
-                message!(AddRaftVoterResponse { error_code: code(self.add_voter(&it)) })
+            ApiKey::AddRaftVoter => frame.answer(|request: AddRaftVoterRequest| {
+                message!(AddRaftVoterResponse { error_code: code(self.add_voter(&request)) })
             }),
-            ApiKey::RemoveRaftVoter => frame.answer(|it: RemoveRaftVoterRequest| {
-                message!(RemoveRaftVoterResponse { error_code: code(self.remove_voter(&it)) })
+            ApiKey::RemoveRaftVoter => frame.answer(|request: RemoveRaftVoterRequest| {
+                message!(RemoveRaftVoterResponse { error_code: code(self.remove_voter(&request)) })
             }),
-            ApiKey::UnregisterBroker => frame.answer(|it: UnregisterBrokerRequest| {
-                message!(UnregisterBrokerResponse { error_code: code(self.unregister(it.broker_id)) })
+            ApiKey::UnregisterBroker => frame.answer(|request: UnregisterBrokerRequest| {
+                message!(UnregisterBrokerResponse { error_code: code(self.unregister(request.broker_id)) })
             }),
-            ApiKey::CreateAcls => frame.answer(|it| self.create_acls(it)),
-            ApiKey::DeleteAcls => frame.answer(|it| self.delete_acls(&it)),
-            ApiKey::AlterUserScramCredentials => frame.answer(|it| self.alter_credentials(it)),
-            ApiKey::ExpireDelegationToken => frame.answer(|it| self.expire_token(&it)),
+            ApiKey::CreateAcls => frame.answer(|request| self.create_acls(request)),
+            ApiKey::DeleteAcls => frame.answer(|request| self.delete_acls(&request)),
+            ApiKey::AlterUserScramCredentials => frame.answer(|request| self.alter_credentials(request)),
+            ApiKey::ExpireDelegationToken => frame.answer(|request| self.expire_token(&request)),
             _ => panic!("{key:?} is not modeled"),
         }
     }
@@ -207,21 +211,21 @@ impl Kafka {
             partition.error_code = ErrorCode::NotLeaderOrFollower.code();
         }
 
-        let endpoint = |it: &VoterEndpoint| {
+        let endpoint = |endpoint: &VoterEndpoint| {
             message!(fetch_response::NodeEndpoint {
                 node_id: leader_id,
-                host: it.host.clone(),
-                port: it.port.into()
+                host: endpoint.host.clone(),
+                port: endpoint.port.into()
             })
         };
-        let leader = self.voters.as_ref().and_then(|it| it.get(leader_id));
+        let leader = self.voters.as_ref().and_then(|voters| voters.get(leader_id));
         let topic = message!(fetch_response::FetchableTopicResponse {
             topic_id: METADATA_TOPIC_ID,
             partitions: vec![partition]
         });
         message!(FetchResponse {
             responses: vec![topic],
-            node_endpoints: leader.iter().flat_map(|it| &it.endpoints).map(endpoint).collect()
+            node_endpoints: leader.iter().flat_map(|voter| &voter.endpoints).map(endpoint).collect()
         })
     }
 
@@ -229,7 +233,7 @@ impl Kafka {
         let voters = self.voters.as_ref().unwrap();
         let now = crate::clock::now().as_millisecond();
         let state = |replica_id, replica_directory_id| {
-            let runs = self.nodes.get(&replica_id).is_some_and(|it| it.directory == replica_directory_id);
+            let runs = self.nodes.get(&replica_id).is_some_and(|node| node.directory == replica_directory_id);
             let at = if runs { now } else { -1 };
             message!(describe_quorum_response::ReplicaState {
                 replica_id,
@@ -242,13 +246,13 @@ impl Kafka {
         let observers = self
             .nodes
             .values()
-            .filter(|node| voters.get(node.id).is_none_or(|it| it.directory_id != node.directory));
+            .filter(|node| voters.get(node.id).is_none_or(|voter| voter.directory_id != node.directory));
         let mut partition = message!(describe_quorum_response::PartitionData {
             leader_id: self.leader.unwrap(),
             high_watermark: self.end()
         });
-        partition.current_voters = voters.iter().map(|it| state(it.id, it.directory_id)).collect();
-        partition.observers = observers.map(|it| state(it.id, it.directory)).collect();
+        partition.current_voters = voters.iter().map(|voter| state(voter.id, voter.directory_id)).collect();
+        partition.observers = observers.map(|node| state(node.id, node.directory)).collect();
         message!(DescribeQuorumResponse {
             topics: vec![message!(describe_quorum_response::TopicData { partitions: vec![partition] })]
         })
@@ -261,7 +265,8 @@ impl Kafka {
         if voters.get(id).is_some() {
             return Err(ErrorCode::DuplicateVoter);
         }
-        let node = self.nodes.get(&id).filter(|it| it.directory == directory && it.config.roles.controller);
+        let node =
+            self.nodes.get(&id).filter(|node| node.directory == directory && node.config.roles.controller);
         node.ok_or(ErrorCode::RequestTimedOut)?;
 
         let listener = &request.listeners[0];
@@ -273,7 +278,8 @@ impl Kafka {
 
     fn remove_voter(&mut self, request: &RemoveRaftVoterRequest) -> Result<(), ErrorCode> {
         let voters = self.voters.clone().unwrap();
-        let voter = voters.get(request.voter_id).filter(|it| it.directory_id == request.voter_directory_id);
+        let voter =
+            voters.get(request.voter_id).filter(|voter| voter.directory_id == request.voter_directory_id);
         voter.ok_or(ErrorCode::VoterNotFound)?;
         self.set_voters(voters.without(request.voter_id));
         Ok(())
@@ -288,10 +294,9 @@ impl Kafka {
     fn create_topics(&mut self, request: CreateTopicsRequest, rng: &mut Rng) -> CreateTopicsResponse {
         let create = |topic: create_topics_request::CreatableTopic| {
             let replicas = usize::try_from(topic.replication_factor).ok();
-            let is_tiered = topic
-                .configs
-                .iter()
-                .any(|it| &*it.name == "remote.storage.enable" && it.value.as_deref() == Some("true"));
+            let is_tiered = topic.configs.iter().any(|config| {
+                &*config.name == "remote.storage.enable" && config.value.as_deref() == Some("true")
+            });
             let result = match is_tiered && !self.allows_tiering() {
                 true => Err(ErrorCode::InvalidConfig),
                 false => self.create_topic(&topic.name, topic.num_partitions.max(1), replicas, rng),
@@ -327,23 +332,23 @@ impl Kafka {
             if count > present { Ok(()) } else { Err(ErrorCode::InvalidPartitions) }
         };
 
-        let results = request.topics.into_iter().map(|it| {
+        let results = request.topics.into_iter().map(|topic| {
             message!(create_partitions_response::CreatePartitionsTopicResult {
-                error_code: code(grow(&it.name, it.count)),
-                name: it.name
+                error_code: code(grow(&topic.name, topic.count)),
+                name: topic.name
             })
         });
         message!(CreatePartitionsResponse { results: results.collect() })
     }
 
     fn delete_topics(&mut self, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
-        let responses = request.topics.into_iter().map(|it| {
-            let found = self.image.topics.by_id(&it.topic_id).map(drop).ok_or(ErrorCode::UnknownTopicId);
+        let responses = request.topics.into_iter().map(|entry| {
+            let found = self.image.topics.by_id(&entry.topic_id).map(drop).ok_or(ErrorCode::UnknownTopicId);
             if found.is_ok() {
-                self.append(message!(RemoveTopicRecord { topic_id: it.topic_id }));
+                self.append(message!(RemoveTopicRecord { topic_id: entry.topic_id }));
             }
             message!(delete_topics_response::DeletableTopicResult {
-                topic_id: it.topic_id,
+                topic_id: entry.topic_id,
                 error_code: code(found)
             })
         });
@@ -358,10 +363,11 @@ impl Kafka {
             ReassignablePartitionResponse, ReassignableTopicResponse,
         };
         let responses = request.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.into_iter().map(|it| {
-                let error_code = code(self.reassign(&topic.name, it.partition_index, it.replicas));
+            let partitions = topic.partitions.into_iter().map(|partition| {
+                let error_code =
+                    code(self.reassign(&topic.name, partition.partition_index, partition.replicas));
                 ReassignablePartitionResponse {
-                    partition_index: it.partition_index,
+                    partition_index: partition.partition_index,
                     error_code,
                     ..Default::default()
                 }
@@ -377,18 +383,23 @@ impl Kafka {
 
     /// Describes dynamic values. Static ones and defaults are listed with their type only.
     fn describe_configs(&self, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
-        let describe = |asked: describe_configs_request::DescribeConfigsResource| {
-            let resource = ConfigResource { resource_type: asked.resource_type, name: asked.resource_name };
+        let describe = |requested: describe_configs_request::DescribeConfigsResource| {
+            let resource =
+                ConfigResource { resource_type: requested.resource_type, name: requested.resource_name };
             let (scope, source) = match resource.resource_type {
                 resource_type::TOPIC => (keys::Scope::Topic, 1),
                 _ => (keys::Scope::Broker, if resource.name.is_empty() { 3 } else { 2 }),
             };
-            let is_asked = |key: &&keys::Key| {
-                asked.configuration_keys.as_ref().is_none_or(|all| all.iter().any(|it| **it == *key.name))
+            let is_requested = |key: &&keys::Key| {
+                requested
+                    .configuration_keys
+                    .as_ref()
+                    .is_none_or(|all| all.iter().any(|name| **name == *key.name))
             };
 
-            let configs = keys::all(scope).filter(is_asked).map(|key| {
-                let value = self.image.configs.get(&resource).and_then(|it| it.get(key.name)).cloned();
+            let configs = keys::all(scope).filter(is_requested).map(|key| {
+                let value =
+                    self.image.configs.get(&resource).and_then(|values| values.get(key.name)).cloned();
                 let config_source = if value.is_some() { source } else { 5 };
                 let config_type = key.value_type.code();
                 message!(describe_configs_response::DescribeConfigsResourceResult {
@@ -408,8 +419,9 @@ impl Kafka {
     }
 
     fn alter_configs(&mut self, request: IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
-        let responses = request.resources.into_iter().map(|asked| {
-            let resource = ConfigResource { resource_type: asked.resource_type, name: asked.resource_name };
+        let responses = request.resources.into_iter().map(|requested| {
+            let resource =
+                ConfigResource { resource_type: requested.resource_type, name: requested.resource_name };
             let is_topic = resource.resource_type == resource_type::TOPIC;
             let scope = if resource.name.is_empty() { BrokerScope::Cluster } else { BrokerScope::PerBroker };
             let is_invalid = |key: &str, value: &str| match resource.resource_type {
@@ -420,14 +432,17 @@ impl Kafka {
 
             let result = if is_topic && self.image.topics.by_name(&resource.name).is_none() {
                 Err(ErrorCode::UnknownTopicOrPartition)
-            } else if asked
+            } else if requested
                 .configs
                 .iter()
-                .any(|it| it.value.as_ref().is_some_and(|value| is_invalid(&it.name, value)))
+                .any(|config| config.value.as_ref().is_some_and(|value| is_invalid(&config.name, value)))
             {
                 Err(ErrorCode::InvalidConfig)
             } else {
-                asked.configs.into_iter().for_each(|it| self.configure(&resource, &it.name, it.value));
+                requested
+                    .configs
+                    .into_iter()
+                    .for_each(|config| self.configure(&resource, &config.name, config.value));
                 Ok(())
             };
 

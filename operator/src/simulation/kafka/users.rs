@@ -35,8 +35,9 @@ macro_rules! filtered {
 
 impl Kafka {
     fn find_acl(&self, wanted: &AccessControlEntryRecord) -> Option<Uuid> {
-        let mut acls = self.image.security.acls.values().filter(|it| it.principal == wanted.principal);
-        acls.find(|it| AccessControlEntryRecord { id: wanted.id, ..(*it).clone() } == *wanted).map(|it| it.id)
+        let mut acls = self.image.security.acls.values().filter(|acl| acl.principal == wanted.principal);
+        acls.find(|acl| AccessControlEntryRecord { id: wanted.id, ..(*acl).clone() } == *wanted)
+            .map(|acl| acl.id)
     }
 
     pub(super) fn create_acls(&mut self, request: CreateAclsRequest) -> CreateAclsResponse {
@@ -86,31 +87,31 @@ impl Kafka {
             }));
         };
 
-        for it in request.deletions {
-            let found = self.image.security.scram.get(&(it.mechanism, it.name.clone())).map(drop);
+        for change in request.deletions {
+            let found = self.image.security.scram.get(&(change.mechanism, change.name.clone())).map(drop);
             if found.is_some() {
                 self.append(message!(RemoveUserScramCredentialRecord {
-                    name: it.name.clone(),
-                    mechanism: it.mechanism
+                    name: change.name.clone(),
+                    mechanism: change.mechanism
                 }));
             }
-            done(it.name, found.ok_or(ErrorCode::ResourceNotFound));
+            done(change.name, found.ok_or(ErrorCode::ResourceNotFound));
         }
 
-        for it in request.upsertions {
-            let algorithm = if it.mechanism == 1 { hmac::HMAC_SHA256 } else { hmac::HMAC_SHA512 };
-            let sign = |text: &[u8]| hmac::sign(&hmac::Key::new(algorithm, &it.salted_password), text);
+        for change in request.upsertions {
+            let algorithm = if change.mechanism == 1 { hmac::HMAC_SHA256 } else { hmac::HMAC_SHA512 };
+            let sign = |text: &[u8]| hmac::sign(&hmac::Key::new(algorithm, &change.salted_password), text);
             let stored = digest::digest(algorithm.digest_algorithm(), sign(b"Client Key").as_ref());
             self.append(UserScramCredentialRecord {
-                name: it.name.clone(),
-                mechanism: it.mechanism,
-                salt: it.salt.clone(),
+                name: change.name.clone(),
+                mechanism: change.mechanism,
+                salt: change.salt.clone(),
                 stored_key: Bytes::copy_from_slice(stored.as_ref()),
                 server_key: Bytes::copy_from_slice(sign(b"Server Key").as_ref()),
-                iterations: it.iterations,
+                iterations: change.iterations,
                 ..Default::default()
             });
-            done(it.name, Ok(()));
+            done(change.name, Ok(()));
         }
 
         message!(AlterUserScramCredentialsResponse { results })
@@ -121,15 +122,19 @@ impl Kafka {
         &self,
         request: &DescribeDelegationTokenRequest,
     ) -> DescribeDelegationTokenResponse {
-        let asked: Vec<_> =
-            request.owners.iter().flatten().map(|it| format!("User:{}", it.principal_name)).collect();
+        let requested: Vec<_> =
+            request.owners.iter().flatten().map(|owner| format!("User:{}", owner.principal_name)).collect();
         let found = self.image.security.tokens.values().filter(|token| {
-            token.renewers.iter().chain([&token.owner]).any(|it| asked.contains(&it.to_string()))
+            token
+                .renewers
+                .iter()
+                .chain([&token.owner])
+                .any(|principal| requested.contains(&principal.to_string()))
         });
-        let tokens = found.map(|it| {
+        let tokens = found.map(|token| {
             message!(describe_delegation_token_response::DescribedDelegationToken {
-                principal_name: it.owner.trim_start_matches("User:").into(),
-                hmac: Bytes::from(it.token_id.to_string())
+                principal_name: token.owner.trim_start_matches("User:").into(),
+                hmac: Bytes::from(token.token_id.to_string())
             })
         });
         message!(DescribeDelegationTokenResponse { tokens: tokens.collect() })
@@ -155,7 +160,7 @@ impl Kafka {
         let results = request.users.unwrap().into_iter().map(|user| {
             let known = [1, 2]
                 .into_iter()
-                .filter(|it| self.image.security.scram.contains_key(&(*it, user.name.clone())));
+                .filter(|mechanism| self.image.security.scram.contains_key(&(*mechanism, user.name.clone())));
             let infos = known.map(|mechanism| {
                 message!(describe_user_scram_credentials_response::CredentialInfo { mechanism })
             });

@@ -75,7 +75,7 @@ impl<'a> BatchCursor<'a> {
         Ok(Some(self.header_at(self.position).await?.size_in_bytes()))
     }
 
-    /// Takes the next batch, whose length [`Self::next_size`] has returned.
+    /// Reads the next batch, whose length [`Self::next_size`] has returned.
     pub(crate) async fn take(&mut self, size: usize) -> Result<Batch, TieringError> {
         let position = self.position;
         let end = self.position + size as u64;

@@ -27,6 +27,7 @@ fn apply(controller: &mut Controller, change: &MetadataChange) -> Result<(), Bac
     let is_current = |plan: &PlanId| state::get(image, CLUSTER, state::PLAN).as_ref() == Some(plan);
     // A late request must not bring back what was deleted after the restore.
     let is_finished = |plan: &PlanId| is_current(plan) && state::restored_point(image).is_some();
+
     let records = match change {
         MetadataChange::CreateTopics(plan, _) | MetadataChange::EndRestore(plan, ..) if is_finished(plan) => {
             Vec::new()
@@ -56,6 +57,7 @@ fn apply(controller: &mut Controller, change: &MetadataChange) -> Result<(), Bac
             records.into_iter().chain(entries.iter().map(StateEntry::record)).collect()
         }
     };
+
     records.chunks(MAX_CHANGES).try_for_each(|batch| write(controller, batch.to_vec()))
 }
 
@@ -85,9 +87,11 @@ fn begin_restore(
     if state::get::<PlanId>(image, CLUSTER, state::PLAN).is_some() {
         return Ok(vec![stored(plan).record()]);
     }
+
     check_empty(image)?;
     let next_producer_id = first_producer_id.max(image.producer_ids.next + 1);
     let ids = ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id, ..Default::default() };
+
     let entries = [
         stored(plan),
         StateEntry::set(CLUSTER, state::PLAN, plan),
@@ -112,11 +116,13 @@ fn create_topic(
     if image.topics.by_id(&id).is_some() {
         return Ok(());
     }
+
     let brokers = image.cluster.brokers.values().filter(|it| it.takes_partitions()).count();
     let replicas = topic.replicas.min(i16::try_from(brokers).unwrap_or(i16::MAX));
     let created = controller.new_topic_records(name.into(), id, topic.partitions.len(), replicas);
     let mut records =
         created.map_err(|cause| BackupError::Refused(format!("cannot create the topic {name}: {cause}")))?;
+
     // A topic can have grown beyond what one request creates. Its placement repeats then.
     let placed = records.split_off(1).into_iter().cycle().take(topic.partitions.len());
     for (index, mut record) in (0..).zip(placed) {
@@ -125,6 +131,7 @@ fn create_topic(
         }
         records.push(record);
     }
+
     records.extend(topic.configs.iter().map(|(key, value)| {
         MetadataRecord::Config(ConfigRecord {
             resource_type: resource_type::TOPIC,
@@ -134,6 +141,7 @@ fn create_topic(
             ..Default::default()
         })
     }));
+
     let offsets = topic.partitions.iter().enumerate().map(|(index, it)| {
         StateEntry::set(name, &format!("{}{index}", state::OFFSETS), &format_args!("{}-{}", it.start, it.end))
     });
@@ -144,6 +152,7 @@ fn create_topic(
         StateEntry::set(&state::notes(id), state::HOLD_EPOCH, &topic.leader_epoch),
     ];
     records.extend(entries.into_iter().chain(offsets).map(|it| it.record()));
+
     write(controller, records)
 }
 
@@ -152,6 +161,7 @@ fn end_download(controller: &mut Controller, name: &str, placement: u32) -> Resu
     if image.topics.by_name(name).is_none_or(|topic| placement_checksum(image, topic) != placement) {
         return Ok(());
     }
+
     let keys = state::values(image, name)
         .into_iter()
         .flat_map(|it| it.keys())

@@ -67,6 +67,7 @@ impl BackupCluster for ClusterNodes {
             let limit = if matches!(request, BackupRequest::Upload(_)) { UPLOAD_TIMEOUT } else { TIMEOUT };
             let mut peer =
                 self.idle.lock().remove(&broker).unwrap_or_else(|| self.links.connections.peer(broker));
+
             let mut images = self.links.controller.image_changes();
             let fenced = async {
                 images.wait_for(|image| image.broker(broker).is_none_or(|it| it.fenced)).await.is_ok()
@@ -76,6 +77,7 @@ impl BackupCluster for ClusterNodes {
                 _ = fenced => return Err(BackupError::unavailable("it was fenced")),
                 () = sleep(limit) => return Err(BackupError::unavailable("it does not respond")),
             };
+
             self.idle.lock().insert(broker, peer);
             Ok(response)
         })

@@ -45,6 +45,7 @@ impl BackupService {
         let mut complete = partitions.all();
         complete.retain(|it| state::is_downloading(&image, &it.name().topic));
         complete.retain(|it| !it.has_remote_prefix() || self.has_tiered_history(it));
+
         let persist = async move {
             partitions.checkpoint_restored(&complete).map_err(BackupError::unavailable)?;
             Ok(complete.iter().filter(|it| !it.directory().is_offline()).map(|it| it.backup_key()).collect())
@@ -57,9 +58,11 @@ impl BackupService {
         let new_plan = |image: &_| {
             state::stored_plans(image).into_iter().find(|it| !self.downloads.lock().contains_key(it))
         };
+
         loop {
             let Some(id) = new_plan(&*self.until(&|image| new_plan(image).is_some()).await) else { continue };
             self.downloads.lock().insert(id.clone(), Default::default());
+
             let service = Arc::clone(&self);
             self.spawn(Box::pin(async move {
                 let is_over = |image: &_| !state::stored_plans(image).contains(&id);
@@ -79,6 +82,7 @@ impl BackupService {
                 Err(error) => report(&others, &mut log, Some(error)).await,
             }
         };
+
         let replicas = Replicas::default();
         let attach = async {
             loop {
@@ -86,6 +90,7 @@ impl BackupService {
                 tokio::time::sleep(TICK).await;
             }
         };
+
         // The coordinators wait for their topics, so those must not queue behind the others.
         let fill = |wants_internal, progress| self.fill(&source, &replicas, wants_internal, progress).boxed();
         let copy = self.copy_history(&source, &replicas, tiered).boxed();
@@ -122,6 +127,7 @@ impl BackupService {
         let hosted = source.plan.partitions.keys().filter_map(|key| logs.find(*key));
         let lacking =
             hosted.filter(|it| it.is_restoring() && state::is_downloading(&logs.image, &it.name().topic));
+
         let current = lacking
             .map(|partition| {
                 let known = replicas
@@ -130,6 +136,7 @@ impl BackupService {
                 (partition.backup_key(), known.unwrap_or_else(|| RestoringReplica::attach(source, partition)))
             })
             .collect();
+
         for ended in std::mem::replace(&mut *replicas, current).into_values() {
             if ended.prefix.try_lock().is_none_or(|it| it.is_some()) {
                 self.setup.handle.spawn_blocking(move || ended.partition.discard_restore());
@@ -226,6 +233,7 @@ impl DownloadTarget for ReplicaWriter<'_> {
     fn append(&mut self, index: usize, batches: Bytes) -> Result<(), BackupError> {
         let Some(replica) = self.replicas.get(index) else { return Ok(()) };
         let Some(mut prefix) = replica.prefix.lock().take() else { return Ok(()) };
+
         let partition = &replica.partition;
         let writer = if is_internal(&partition.name().topic) { Writer::Coordinator } else { Writer::Client };
         if !partition.awaits_prefix() {
@@ -233,8 +241,10 @@ impl DownloadTarget for ReplicaWriter<'_> {
         } else if !partition.directory().file_system().take(batches.len(), writer) {
             return Err(replica.abandon(&"the disk is full; expand it"));
         }
+
         prefix.push(&batches).map_err(|it| replica.abandon(&it))?;
         *replica.prefix.lock() = Some(prefix);
+
         let remaining = &mut self.progress.lock().remaining_bytes;
         *remaining = remaining.saturating_sub(batches.len() as u64);
         Ok(())

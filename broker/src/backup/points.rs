@@ -87,6 +87,7 @@ impl<'a> PointTaker<'a> {
         status.index_bytes = self.coordinator.index_bytes();
         status.other_problems = self.coordinator.problems();
         status.other_problems.extend(self.audits.problem.clone().map(|it| (ProblemKind::AuditFailing, it)));
+
         status.problem = problem.cloned();
         if problem.is_none() {
             status.last_complete = Some(began);

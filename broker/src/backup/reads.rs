@@ -129,6 +129,7 @@ impl RestoringReplica {
     async fn complete_read(self: Arc<Self>, key: ReadKey) {
         let result = self.download(key.1).await;
         let has_failed = result.is_err();
+
         {
             let mut reads = self.source.reads.lock();
             reads.running.remove(&key);
@@ -136,6 +137,7 @@ impl RestoringReplica {
             reads.results.truncate(KEPT_RESULTS);
         }
         self.partition.wake_consumers();
+
         if has_failed {
             tokio::time::sleep(RETRY_BACKOFF).await;
             self.source.reads.lock().results.retain(|(of, _)| *of != key);
@@ -154,6 +156,7 @@ impl RemoteTier for RestoringReplica {
         if let Some((_, result)) = found {
             return deliver(result.clone()?, &fetch);
         }
+
         if (fetch.min_one || fetch.max_bytes > 0)
             && reads.running.len() < KEPT_RESULTS / 2
             && reads.running.insert(key)
@@ -196,6 +199,7 @@ fn deliver(mut slice: BackupSlice, fetch: &RemoteFetch) -> Result<RemoteSlice, P
     if slice.batches.is_empty() {
         return Ok(RemoteSlice::Gap(slice.next.offset));
     }
+
     let mut range = 0..0;
     for batch in batches(&slice.batches).map_while(Result::ok) {
         if batch.header.next_offset() <= fetch.offsets.start.0 {
@@ -205,9 +209,11 @@ fn deliver(mut slice: BackupSlice, fetch: &RemoteFetch) -> Result<RemoteSlice, P
         }
         range.end += batch.bytes.len();
     }
+
     if range.is_empty() {
         return Err(PartitionError::RemotePending);
     }
+
     // A consumer that never sees the marker would drop the producer's later records too.
     slice.aborted.retain(|it| fetch.reads_committed && it.last_offset >= fetch.offsets.start);
     Ok(RemoteSlice::Records(slice.batches.slice(range), slice.aborted))

@@ -40,6 +40,7 @@ impl BackupService {
                 "this cluster is already restored; another restore needs empty disks"
             );
         }
+
         let mut log = FailureLog::new("failed to restore the backup");
         loop {
             let image = self.image();
@@ -47,6 +48,7 @@ impl BackupService {
             if state::restored_point(&image).is_some() || (self.setup.restore.is_none() && !has_begun) {
                 return Ok(());
             }
+
             let service = Arc::clone(self);
             match self.run_blocking(async move { service.continue_restore().await }.boxed()).await? {
                 Err(error @ BackupError::Unavailable(_)) => log.pause_after(Some(&error)).await,
@@ -82,12 +84,14 @@ impl BackupService {
         let (repository, ChosenPoint { catalog, warnings }) =
             request.choose(self.location(None)?, &self.image().cluster_id).await?;
         warnings.iter().for_each(|warning| warn!("{warning}"));
+
         let source = repository.cluster_id().to_owned();
         let point = time::format(catalog.id().time);
         info!(
             source,
             point, "restoring this backup once {brokers} brokers are running (ottla.restore.brokers)"
         );
+
         let has_begun = |image: &_| state::get::<PlanId>(image, CLUSTER, state::PLAN).is_some();
         let requested = self.announce(request, &source).await?;
         let is_due =
@@ -101,6 +105,7 @@ impl BackupService {
                 warn!(reason, "the restore has not started");
             }
         };
+
         if !has_begun(&image) {
             let mut plan = repository.plan_cluster(&catalog, self.terms(self.setup.allows_damaged)).await?;
             let id = PlanId { source, nonce: self.cluster.nonce() };
@@ -108,6 +113,7 @@ impl BackupService {
             if self.setup.is_drill {
                 plan.records.retain(|it| !limits_clients(it));
             }
+
             self.store_plan(&id, &plan).await?;
             self.record_losses(&plan.losses_with_topic_ids()).await?;
             self.cluster.change(MetadataChange::BeginRestore(id, plan.first_producer_id)).await?;
@@ -154,9 +160,11 @@ impl BackupService {
         for topic in plan.topics.iter_mut().filter(|_| !self.setup.has_tiering) {
             topic.configs.remove("remote.storage.enable");
         }
+
         for topics in plan.topics.chunks(TOPICS_PER_REQUEST) {
             self.cluster.change(MetadataChange::CreateTopics(id.clone(), topics.to_vec())).await?;
         }
+
         let point = time::format(plan.point.time);
         let topics = plan.topics.len();
         info!(
@@ -255,6 +263,7 @@ fn disagreement(image: &MetadataImage, requested: &str, brokers: usize) -> Optio
     };
     let too_few =
         || format!("only {} of {brokers} brokers are running (ottla.restore.brokers)", active.len());
+
     active.iter().find_map(differs).or_else(|| (active.len() < brokers).then(too_few))
 }
 
@@ -274,6 +283,7 @@ mod tests {
                 .apply(&StateEntry::set(CLUSTER, &format!("requested.{broker_id}"), value).record())
                 .unwrap();
         }
+
         disagreement(&image, "noon", 2).unwrap_or_default()
     }
 

@@ -34,6 +34,7 @@ impl BackupService {
         self.spawn(Box::pin(async move {
             loop {
                 service.until(&|image| service.coordinates(image)).await;
+
                 let is_replaced = |image: &MetadataImage| !service.coordinates(image);
                 let (due, collections) = channel(1);
                 let loops = [
@@ -45,6 +46,7 @@ impl BackupService {
                     _ = service.until(&is_replaced) => {}
                     _ = futures::future::join_all(loops) => {}
                 }
+
                 *service.coordinator_status.lock() = CoordinatorStatus::default();
                 drop(service.point_requests.take());
             }
@@ -136,12 +138,14 @@ impl BackupService {
         for (broker, result) in call_each(&self.cluster, requests).await {
             complete.extend(result.unwrap_or_default().into_iter().map(|key| (broker, key)));
         }
+
         let is_complete = |topic: &&TopicImage| {
             let has = |broker: &i32, index: &i32| {
                 complete.contains(&(*broker, PartitionKey::new(topic.id, *index)))
             };
             topic.partitions.iter().all(|(index, it)| it.replicas.iter().all(|broker| has(broker, index)))
         };
+
         let ended: Vec<_> = topics
             .into_iter()
             .filter(is_complete)
@@ -169,6 +173,7 @@ impl FailureLog {
             self.since = None;
             return Duration::ZERO;
         };
+
         let failing = self.since.get_or_insert_with(Instant::now).elapsed();
         let may_pass = matches!(error, BackupError::Unavailable(_)) && failing < QUIET;
         if may_pass || self.logged.is_some_and(|at| at.elapsed() < 60 * SECOND) {
@@ -177,6 +182,7 @@ impl FailureLog {
             self.logged = Some(Instant::now());
             warn!(%error, "{}; retrying", self.message);
         }
+
         failing
     }
 

@@ -70,6 +70,7 @@ impl BackupService {
             tasks,
             stopping,
         });
+
         service.spawn(Arc::clone(&service).supervise_downloads().boxed());
         service
     }

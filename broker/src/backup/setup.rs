@@ -85,12 +85,14 @@ impl BackupSetup {
         let properties = with_upload_budget(properties.0.clone(), self.memory_bytes);
         let (location, warnings) = BackupLocation::open(prefix, &properties)?;
         warnings.iter().for_each(|warning| warn!("{warning}"));
+
         if self.runtime.is_none() {
             let mut builder = Builder::new_multi_thread();
             builder.worker_threads(blocking::cores().div_ceil(4)).thread_name("backup").enable_all();
             self.handle =
                 self.runtime.insert(builder.build().map_err(BackupError::unavailable)?).handle().clone();
         }
+
         let handle = self.handle.clone();
         let spawner: Spawner = Arc::new(move |task| drop(handle.spawn(task)));
         Ok(BackupLocation { spawner: Some(spawner), ..location })
@@ -133,11 +135,13 @@ fn backup_settings(config: &Config) -> Result<BackupSettings, BackupError> {
             "ottla.backup.exclude.topics is one regular expression: separate names with |, not commas";
         return Err(BackupError::Refused(message.to_owned()));
     }
+
     let excluded = config.backup.excluded_topics.as_deref().map(JavaRegex::new).transpose();
     let excluded =
         excluded.map_err(|error| BackupError::Refused(format!("ottla.backup.exclude.topics: {error}")))?;
     let excludes =
         move |topic: &str| has_tiering_state(topic) || excluded.as_ref().is_some_and(|it| it.is_match(topic));
+
     Ok(BackupSettings {
         excludes: Arc::new(excludes),
         ..BackupSettings::new(config.backup.interval_ms, config.backup.retention_ms)
@@ -151,8 +155,10 @@ fn cluster_restore(config: &Config) -> Result<Option<(ClusterRestore, usize)>, B
                        the number of brokers in the new cluster, or remove them";
         return Err(BackupError::Refused(message.to_owned()));
     }
+
     let time = restore.time.as_deref().map(time::parse).transpose();
     let time = time.map_err(|error| BackupError::Refused(format!("ottla.restore.time: {error}")))?;
+
     let point = PointChoice { time, allows_partial: restore.allows_partial };
     let request = ClusterRestore {
         source: restore.cluster_id.clone(),

@@ -21,6 +21,7 @@ impl TieredPartition {
         let leadership = self.partition.leadership();
         let leader = (leadership.leader, leadership.epoch);
         let own = self.partition.lineage()?;
+
         let ask =
             |timestamp| storage.environment.list_offset(leader, self.partition.name().clone(), timestamp);
         let start = ask(EARLIEST).await?;
@@ -28,10 +29,12 @@ impl TieredPartition {
         if own.end.max(start) >= target {
             return Ok(());
         }
+
         if storage.config().follower_skips_uploaded && own.start == own.end {
             // Leaders before Kafka 4.2 do not know this timestamp (KIP-1023).
             target = target.max(ask(EARLIEST_PENDING_UPLOAD).await.unwrap_or(target));
         }
+
         self.counters.add(TieringCounter::BootstrapRequests, 1);
         self.counters.check(TieringCounter::BootstrapErrors, self.restart(leader, start, target).await)
     }
@@ -40,6 +43,7 @@ impl TieredPartition {
         let storage = &self.storage;
         let prefix =
             storage.segments.prefix_through(start, &*self.segment_reaching(leader, target).await?).await?;
+
         let partition = Arc::clone(&self.partition);
         let partitions = Arc::clone(&storage.partitions);
         let now = storage.environment.now();
@@ -64,6 +68,7 @@ impl TieredPartition {
         let mut candidates: Vec<_> =
             remote.finished().filter(|it| (it.offsets.start..=it.offsets.end).contains(&target)).collect();
         candidates.sort_by_key(|it| it.offsets.end);
+
         for segment in candidates {
             let Some(epoch) = segment.epoch_at(segment.offsets.end.plus(-1)) else { continue };
             if self.storage.environment.epoch_end(leader, name.clone(), epoch).await?
@@ -72,6 +77,7 @@ impl TieredPartition {
                 return Ok(Arc::clone(segment));
             }
         }
+
         Err(TaskError::Unavailable(format!(
             "no remote segment reaches the leader's local log at offset {target} yet"
         )))

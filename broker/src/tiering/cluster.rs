@@ -100,6 +100,7 @@ impl ClusterEnvironment {
             timeout_ms: TIMEOUT_MS,
             ..Default::default()
         };
+
         let response = self.call(leader, request).await?;
         let row = response.topics.first().and_then(|it| it.partitions.first());
         checked(&name, leader, row.map(|it| (it.error_code, Offset(it.offset))))
@@ -121,6 +122,7 @@ impl ClusterEnvironment {
             ..Default::default()
         }];
         let request = ProduceRequest { acks: -1, timeout_ms: TIMEOUT_MS, topic_data, ..Default::default() };
+
         let response = self.call(leader, request).await?;
         let row = response.responses.first().and_then(|it| it.partition_responses.first());
         checked(&name, leader, row.map(|it| (it.error_code, (topic_id, Offset(it.base_offset).plus(1)))))
@@ -205,6 +207,7 @@ impl Environment for ClusterEnvironment {
         let topics =
             vec![OffsetForLeaderTopic { topic: name.topic.clone(), partitions, ..Default::default() }];
         let request = OffsetForLeaderEpochRequest { replica_id: self.node_id, topics, ..Default::default() };
+
         Box::pin(async move {
             let response = self.call(leader.0, request).await?;
             let row = response.topics.first().and_then(|it| it.partitions.first());

@@ -22,6 +22,7 @@ impl TieredPartition {
         let storage = &self.storage;
         let partition = Arc::clone(&self.partition);
         let epoch = view.leader_epoch;
+
         let start = view.retained_start();
         let due: Vec<_> = match view.config.tiering {
             Some(_) if start > view.lineage.start => {
@@ -34,10 +35,12 @@ impl TieredPartition {
         if due.is_empty() {
             return Ok(NextStep::Later);
         }
+
         let partitions = Arc::clone(&storage.partitions);
         if !storage.blocking(move || Ok(partitions.checkpoint_log_starts(&[partition]))).await? {
             return Err(PartitionError::Storage("cannot write the log start offset checkpoint".into()).into());
         }
+
         self.counters.add(TieringCounter::DeleteRequests, due.len() as u64);
         self.counters.check(TieringCounter::DeleteErrors, storage.delete(&due).await)?;
         Ok(NextStep::Now)
@@ -54,6 +57,7 @@ impl TieredPartition {
             let config = self.storage.partitions.log_config(&image, &self.partition.name().topic);
             due.retain(|_| config.tiering.is_none() && config.delete_remote_on_disable);
         }
+
         Ok(due.split_off(due.len().saturating_sub(BATCH)))
     }
 }
@@ -70,11 +74,13 @@ impl TieredStorage {
         if gone.is_empty() || !self.ownership.allows_writes(self.monotonic()) {
             return Ok(());
         }
+
         // These topics existed before this read. Otherwise a new topic could look like a deleted one.
         let image = self.environment.fresh_image().await?;
         gone.retain(|it| {
             image.topics.by_id(&it.topic_id).is_none() || !is_enforced(Invariant::ConfirmTopicDeletion)
         });
+
         let now = self.checked_now();
         for partition in gone {
             let remote = self.state.remote_log(log, partition).unwrap_or_default();
@@ -106,12 +112,14 @@ impl TieredStorage {
         if !self.ownership.allows_writes(self.monotonic()) {
             return Err(TaskError::Unavailable("the claim on the object store's prefix has expired".into()));
         }
+
         let except = |state| segments.iter().filter(|it| it.state != state).cloned().collect::<Vec<_>>();
         let new = except(SegmentState::DeleteStarted);
         let last = except(SegmentState::CopyStarted);
         self.set_state(&new, SegmentState::DeleteStarted).await?;
         self.segments.delete(segments).await?;
         self.set_state(&last, SegmentState::DeleteFinished).await?;
+
         if let Some(first) = segments.first() {
             let partition = format!("{}-{}", first.topic, first.partition.partition);
             info!(%partition, segments = segments.len(), "deleted segments from tiered storage");

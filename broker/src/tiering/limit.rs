@@ -20,10 +20,12 @@ impl ConcurrencyLimit {
         loop {
             self.grow(limit().max(1));
             let permit = self.permits.acquire().await.ok()?;
+
             let mut size = self.size.lock();
             if *size <= limit().max(1) {
                 return Some(permit);
             }
+
             *size -= 1;
             permit.forget();
         }

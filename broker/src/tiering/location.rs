@@ -18,8 +18,10 @@ impl TieredStorage {
     pub(super) async fn check_unclaimed_location(&self) -> Result<(), TaskError> {
         let logs = (0..self.config().metadata_partitions).map(StateLog::Metadata);
         try_join_all(logs.clone().map(|log| self.load(log))).await?;
+
         let partitions = logs.flat_map(|log| self.state.partitions(log));
         let samples: Vec<_> = partitions.filter_map(|id| self.last_segment(id)).take(SAMPLES).collect();
+
         let mut result = Ok(());
         for segment in samples {
             result = self.look_for(&segment).await;
@@ -40,9 +42,11 @@ impl TieredStorage {
                 own.extend(hosted.map(|(&partition, _)| PartitionId { topic_id: topic.id, partition }));
             }
         }
+
         let logs: BTreeSet<_> = own.iter().map(|id| self.log_of(*id)).collect();
         // One offline metadata partition must not stop the uploads of all others.
         join_all(logs.into_iter().map(|log| self.load(log))).await;
+
         let newest = own.into_iter().filter_map(|id| self.last_segment(id)).max_by_key(|it| it.changed);
         let Some(newest) = newest else { return Ok(()) };
         self.look_for(&newest).await
@@ -59,6 +63,7 @@ impl TieredStorage {
             Err(error) if error.is_corruption() => return Ok(()),
             found => return Ok(found?),
         };
+
         let log = self.log_of(segment.partition);
         self.environment.catch_up(log).await?;
         let remote = self.state.remote_log(log, segment.partition).unwrap_or_default();

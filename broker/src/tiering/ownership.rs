@@ -71,6 +71,7 @@ impl OwnershipStatus {
     fn record(&mut self, checked: &Result<(), TaskError>, began: Millis) {
         let message = checked.as_ref().err().map(ToString::to_string);
         self.waits_for = None;
+
         let takeover = match checked {
             Ok(()) => None,
             Err(TaskError::Fenced { sequence, .. }) => Some(*sequence),
@@ -78,6 +79,7 @@ impl OwnershipStatus {
             Err(TaskError::Remote(TieringError::Store(_))) => return self.store_error = message,
             Err(_) => return self.waits_for = message,
         };
+
         self.confirmed = takeover.is_none().then_some(began);
         (self.fenced, self.store_error) = (takeover.zip(message), None);
     }
@@ -131,6 +133,7 @@ impl Ownership {
             _ if allows_writes => (StoreState::Ready, String::new()),
             _ => (StoreState::Checking, status.waits_for.clone().unwrap_or_default()),
         };
+
         let takeover = status.fenced.as_ref().map(|(claim, _)| *claim);
         TieringReport { state, message, takeover, ..TieringReport::default() }
     }
@@ -203,6 +206,7 @@ impl TieredStorage {
     pub async fn check_ownership(&self, cluster_id: &str) -> Result<(), TaskError> {
         let began = self.monotonic();
         let checked = self.confirm_claim(cluster_id, began).await;
+
         let permissions = || (self.ownership.allows_writes(self.monotonic()), self.ownership.is_confirmed());
         let before = permissions();
         self.ownership.status.lock().record(&checked, began);
@@ -256,13 +260,16 @@ impl TieredStorage {
         if self.takes_over(sequence) {
             return Ok(claims);
         }
+
         let key = self.ownership.key(sequence);
         let claim: Claim =
             serde_json::from_slice(&self.ownership.store.get(&key, LARGEST_CLAIM).await?).unwrap_or_default();
+
         let is_ours = || claim.nonce.parse().is_ok_and(|nonce| self.state.has_claim(nonce));
         if !is_ours() {
             self.environment.catch_up(StateLog::Claims).await?;
         }
+
         if is_ours() {
             Ok(claims)
         } else {
@@ -278,9 +285,11 @@ impl TieredStorage {
             self.publish(StateLog::Claims, vec![nonce.to_string().into()]).await?;
             ownership.status.lock().prepared = Some((sequence, nonce));
         }
+
         let claim = Claim { cluster_id: cluster_id.to_owned(), nonce: nonce.to_string() };
         let claim = Bytes::from(serde_json::json!(claim).to_string());
         let is_created = ownership.create(sequence, claim.clone()).await?;
+
         if is_created && !ownership.is_confirmed() && ownership.create(sequence, claim).await? {
             let message = format!(
                 "the object store ignored a conditional write of {}, so it cannot protect the prefix from a \

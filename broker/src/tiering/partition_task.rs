@@ -83,6 +83,7 @@ impl TieredPartition {
             Err(TaskError::Partition(PartitionError::RemoteNotReady)) => return Ok(NextStep::Later),
             view => view?,
         };
+
         let needs_bootstrap = self.needs_bootstrap.swap(false, Ordering::AcqRel);
         let Some(view) = view else {
             self.health.lock().clear_store_failures();
@@ -91,6 +92,7 @@ impl TieredPartition {
             }
             return Ok(NextStep::Later);
         };
+
         if view.is_deposed() || !self.storage.ownership.allows_writes(self.storage.monotonic()) {
             return Ok(NextStep::Later);
         }

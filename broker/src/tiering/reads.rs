@@ -240,6 +240,7 @@ impl ReadState {
             Self::Ready(downloaded) => Arc::clone(downloaded),
             Self::Delivered(downloaded) => downloaded.upgrade()?,
         };
+
         let mut length = 0;
         while let Some(Ok(header)) = downloaded.batches.get(length..).map(BatchHeader::parse)
             && (length + header.size_in_bytes() <= fetch.max_bytes || (length == 0 && fetch.min_one))
@@ -249,6 +250,7 @@ impl ReadState {
         if length == 0 {
             return Some(Err(PartitionError::RemotePending));
         }
+
         *self = Self::Delivered(Arc::downgrade(&downloaded));
         let aborted = downloaded.aborted.clone();
         Some(Ok(RemoteSlice::Records(Bytes::from_owner(SharedBatches(downloaded)).slice(..length), aborted)))
@@ -326,6 +328,7 @@ impl TieredPartition {
         let reads = &self.storage.reads;
         let max_bytes = fetch.max_bytes.min(reads.largest_read());
         let _permit = reads.readers.acquire(|| storage.config().reader_threads).await;
+
         let from = fetch.offsets.start;
         let readers = storage.pending_reads();
         let mut found =
@@ -333,15 +336,18 @@ impl TieredPartition {
         if found.batches.is_empty() {
             return Ok(ReadState::Gap(found.next_offset));
         }
+
         let mut aborted = Vec::new();
         if fetch.reads_committed && found.is_transactional {
             aborted = self.aborted(from..found.next_offset).await?;
         }
+
         found.batches.shrink_to_fit();
         let bytes = found.batches.len();
         self.oversized_read.store(if bytes > max_bytes { bytes } else { 0 }, Ordering::Relaxed);
         storage.fetch_quota.record(bytes, storage.monotonic());
         self.counters.add(TieringCounter::FetchBytes, bytes as u64);
+
         let share = u32::try_from(bytes.min(reads.largest_read())).unwrap_or(u32::MAX);
         let memory = Arc::clone(&reads.memory).acquire_many_owned(share).await.ok();
         Ok(ReadState::Ready(Arc::new(Downloaded { batches: found.batches, aborted, memory: memory.into() })))
@@ -352,6 +358,7 @@ impl TieredPartition {
         let mut found = Vec::new();
         let mut from = range.start;
         let end = range.end;
+
         loop {
             let ControlFlow::Continue(next) = self.reader()?.aborted(&range, from, &mut found).await? else {
                 return Ok(found);
@@ -371,6 +378,7 @@ impl TieredPartition {
     ) -> Result<Option<TimestampOffset>, PartitionError> {
         let environment = Arc::clone(&self.storage.environment);
         let (mut sender, result) = oneshot::channel();
+
         environment.spawn(Box::pin(async move {
             let search = async {
                 let _permit =
@@ -380,6 +388,7 @@ impl TieredPartition {
             let Either::Left((found, _)) = select(pin!(search), pin!(sender.closed())).await else { return };
             drop(sender.send(found));
         }));
+
         result.await.unwrap_or(Err(PartitionError::NotLeader))
     }
 
@@ -405,6 +414,7 @@ impl TieredPartition {
             TaskError::Remote(error) if error.is_corruption() => PartitionError::Corrupt(error.to_string()),
             _ => PartitionError::Storage(error.to_string()),
         };
+
         let count = self.counters.add(TieringCounter::FetchErrors, 1);
         if count.is_power_of_two() || count.is_multiple_of(64) {
             error!(partition = %self.partition.name(), %error, count, "failed to read from tiered storage");

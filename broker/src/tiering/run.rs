@@ -1,4 +1,4 @@
-//! Drives the steps of tiered storage on threads of their own, so that a slow store delays no other request.
+//! Runs the tiered storage tasks on dedicated threads, so that a slow store delays no other request.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -23,9 +23,9 @@ use crate::config::RemoteStorageConfig;
 use crate::net::usable_memory_bytes;
 use crate::partition::ReplicaManager;
 
-/// How often new partitions, subscriptions and stale reads are looked for.
+/// The polling interval for new partitions, subscriptions and stale reads.
 const TICK: Duration = Duration::from_millis(200);
-/// Every so many ticks, unused read-ahead stops being protected.
+/// The number of ticks between releases of unused read-ahead data for eviction.
 const TICKS_PER_RELEASE: u64 = 25;
 const SECOND: Duration = Duration::from_secs(1);
 /// The longest pause between two checks of the prefix's owner, and after a failure.
@@ -33,7 +33,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// Failures of other nodes are logged only after this time, because every leader change causes some.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// Why tiered storage cannot start.
+/// An error that prevents tiered storage from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum TieringStartError {
     /// The store's properties are invalid.
@@ -54,7 +54,7 @@ pub struct TieringRuntime {
 }
 
 impl TieringRuntime {
-    /// `None` if tiered storage is off. It contacts nothing.
+    /// Returns `None` if tiered storage is disabled. Makes no network requests.
     ///
     /// # Errors
     /// The store's properties are invalid, unless they were written for a Java plugin: earlier releases
@@ -63,6 +63,7 @@ impl TieringRuntime {
         if !config.is_enabled {
             return Ok(None);
         }
+
         let reason = match (&config.unsupported, open_store(config)) {
             (Some(reason), _) => reason.clone(),
             (None, Err(error)) if config.plugin_class.is_some() || config.store.is_empty() => {
@@ -76,6 +77,7 @@ impl TieringRuntime {
                 return Ok(Some(Self { handle: runtime.handle().clone(), runtime: Some(runtime), store }));
             }
         };
+
         error!(%reason, "tiered storage is off on this broker, so it cannot upload, read or expire the \
             records of tiered topics (see docs/operations/tiered-storage.md)");
         Ok(None)
@@ -93,6 +95,7 @@ impl TieringRuntime {
             Arc::new(ClusterEnvironment::new(partitions.context().node_id, links, self.handle.clone()));
         let environment = (Arc::clone(&cluster) as _, Arc::clone(&cluster.state));
         let storage = TieredStorage::new(environment, self.store.clone(), config, partitions);
+
         let driver = Driver { storage: Arc::clone(&storage), cluster, stopping };
         let _entered = self.handle.enter();
         driver.spawn(driver.clone().supervise());
@@ -102,7 +105,7 @@ impl TieringRuntime {
 
 impl Drop for TieringRuntime {
     fn drop(&mut self) {
-        // A task may drop this, and a task must not wait.
+        // This may be dropped inside an async task, which must not block.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }
@@ -111,6 +114,7 @@ fn open_store(config: &RemoteStorageConfig) -> Result<(Arc<dyn Store>, String), 
     let config = StoreConfig::parse_for_memory(&config.store, usable_memory_bytes())?;
     config.warnings.iter().for_each(|warning| warn!("{warning}"));
     let store = ottla_store::open(&config)?;
+
     info!(
         location = config.location(),
         upload_buffer_bytes = config.upload_budget_bytes,
@@ -135,10 +139,12 @@ impl Driver {
         let storage = &self.storage;
         self.wait_for_topics().await;
         self.spawn(self.clone().own_prefix());
+
         let mut consumers = BTreeMap::<_, JoinHandle<_>>::new();
         let mut loaders = BTreeMap::new();
         for tick in 0_u64.. {
             storage.attach_new().into_iter().for_each(|it| drop(self.spawn(self.clone().drive(it))));
+
             let led = (0..storage.config().metadata_partitions)
                 .map(StateLog::Metadata)
                 .filter(|it| self.leads(*it));
@@ -146,10 +152,12 @@ impl Driver {
             for (log, _) in storage.state.positions() {
                 loaders.entry(log).or_insert_with(|| self.spawn(self.clone().maintain(log)));
             }
+
             consumers.retain(|_, task| !task.is_finished());
             for (leader, _) in self.cluster.assignments().iter().map(|it| it.leader) {
                 consumers.entry(leader).or_insert_with(|| self.spawn(self.clone().consume(leader)));
             }
+
             storage.drop_stale_reads();
             if tick % TICKS_PER_RELEASE == 0 {
                 storage.segments.release_abandoned();
@@ -183,6 +191,7 @@ impl Driver {
         let pause = self.interval().clamp(SECOND, LONGEST_PAUSE);
         let cluster_id = self.cluster.links.controller.image().cluster_id.clone();
         let mut retry = Retry::up_to(pause);
+
         loop {
             if retry
                 .check(&"the object store", self.storage.check_ownership(&cluster_id).await)
@@ -199,12 +208,14 @@ impl Driver {
         let mut retry = Retry::up_to(LONGEST_PAUSE);
         let name = log.name();
         let mut watch = CleanupWatch::default();
+
         loop {
             let mut result = self.storage.load(log).await;
             if result.is_ok() && (self.leads(log) || self.is_cleanup_overdue(log, &mut watch)) {
                 result = self.storage.delete_orphans(log, &self.cluster.links.controller.image()).await;
             }
-            // The check of the claim deletes old claims.
+
+            // The ownership check deletes old claims.
             if log != StateLog::Claims {
                 self.storage.record_cleanup(log, &result);
             }
@@ -228,6 +239,7 @@ impl Driver {
             if assignments.is_empty() {
                 return;
             }
+
             retry
                 .check(
                     &"the internal topics",
@@ -248,6 +260,7 @@ impl Driver {
                     Err(_) => drop(tiered.observe().await),
                 }
             };
+
             let pause = match retry.check(tiered.partition.name(), result).await {
                 None | Some(NextStep::Now) => continue,
                 Some(NextStep::Soon) => self.interval().min(SECOND),
@@ -259,7 +272,7 @@ impl Driver {
     }
 }
 
-/// Logs a repeated failure once per minute, and pauses longer each time.
+/// Backs off after failures, and logs a repeated failure once per minute.
 struct Retry {
     longest: Duration,
     failing_since: Option<Instant>,
@@ -276,6 +289,7 @@ impl Retry {
             self.failing_since = None;
             return result.ok();
         };
+
         let failing = self.failing_since.get_or_insert_with(Instant::now).elapsed();
         let may_pass =
             matches!(error, TaskError::Unavailable(_) | TaskError::Partition(_) | TaskError::Follow(_));
@@ -285,6 +299,7 @@ impl Retry {
             self.logged = Some(Instant::now());
             warn!(%subject, %error, "a tiered storage task failed; retrying");
         }
+
         sleep(failing.clamp(TICK / 2, self.longest)).await;
         None
     }

@@ -64,6 +64,7 @@ impl TieredStorage {
         let responses = config.cache_bytes / 4;
         let spawn = Box::new(move |task| spawner.spawn(task));
         state.subscribe(StateLog::Claims);
+
         let storage = Self {
             ownership: Ownership::new(Arc::clone(&store), &prefix),
             segments: SegmentStore::new(store, prefix, config.cache_bytes - responses, spawn),
@@ -79,6 +80,7 @@ impl TieredStorage {
             partitions,
             state,
         };
+
         storage.configure(config);
         Arc::new(storage)
     }
@@ -106,6 +108,7 @@ impl TieredStorage {
         let mut siblings =
             hosted.range(PartitionId { partition: 0, ..id }..=PartitionId { partition: i32::MAX, ..id });
         let counters = siblings.find_map(|(_, it)| Some(it.upgrade()?.counters.clone())).unwrap_or_default();
+
         let tiered = Arc::new(TieredPartition::new(Arc::clone(self), partition, id, counters));
         tiered.partition.attach_tier(Arc::downgrade(&tiered) as _).then(|| {
             self.state.subscribe(self.log_of(id));
@@ -193,9 +196,11 @@ impl TieredStorage {
         if self.state.is_loaded(log) {
             return Ok(());
         }
+
         self.state.subscribe(log);
         self.environment.catch_up(log).await?;
         self.state.set_loaded(log);
+
         for tiered in self.hosted().iter().filter(|it| self.log_of(it.id) == log) {
             tiered.wake();
             tiered.partition.wake_consumers();

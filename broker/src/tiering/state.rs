@@ -130,6 +130,7 @@ impl StateView {
             let values = values(&batch).map_err(|error| {
                 TaskError::Unavailable(format!("{} is damaged at offset {}: {error}", log.name(), from.1))
             })?;
+
             let mut logs = self.logs.lock();
             let Some(consumed) = logs.get_mut(&log).filter(|it| it.position == from) else { break };
             changed.extend(values.into_iter().filter_map(|value| consumed.apply(log, value)));
@@ -148,12 +149,14 @@ impl Consumed {
             self.claims.push_back(str::from_utf8(&value).ok()?.parse().ok()?);
             return None;
         }
+
         let event = MetadataEvent::decode(value).unwrap_or_else(|error| {
             error!(partition = %log.name(), offset = %self.position.1, %error, "skipped an invalid remote \
                 log metadata record; make sure that only brokers can write to this topic");
             self.is_partial |= !matches!(error, MetadataError::Frame(_));
             None
         })?;
+
         let partition = event.partition();
         let remote = Arc::make_mut(self.remote.entry(partition).or_default());
         remote.apply(event);

@@ -41,11 +41,13 @@ impl ClusterEnvironment {
                 config.metadata_partitions
             )));
         }
+
         let topics: Vec<_> =
             topics(config).into_iter().filter(|it| image.topics.by_name(&it.name).is_none()).collect();
         if topics.is_empty() {
             return Ok(true);
         }
+
         let request = CreateTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() };
         let response = self.links.channel.clone().call(move |_| request).await;
         let rows = response.map_err(|error| TaskError::Unavailable(error.to_string()))?.topics;
@@ -65,6 +67,7 @@ impl ClusterEnvironment {
     pub(super) fn assignments(&self) -> Vec<Assignment> {
         let positions = self.state.positions();
         let image = self.links.controller.image();
+
         let assign = |(log, mut position): (StateLog, Position)| {
             let (topic_id, leader) = locate(&image, log).ok()?;
             if position.0 != topic_id {
@@ -85,6 +88,7 @@ impl ClusterEnvironment {
     ) -> Result<(), TaskError> {
         let request = fetch_request(assignments);
         let response = peer.call(|_| request).await.map_err(|error| TaskError::Unavailable(error.0))?;
+
         let mut result = Ok(());
         for assignment in assignments {
             let topic_id = assignment.position.0;
@@ -108,6 +112,7 @@ impl ClusterEnvironment {
             self.state.reset(log, position, (position.0, start));
             return Ok(());
         }
+
         match checked(&log.name(), leader.0, row.map(|it| (it.error_code, &it.records)))? {
             Some(Records::Bytes(records)) => storage.consume(log, position, records),
             _ => Ok(()),
@@ -130,6 +135,7 @@ fn fetch_request(assignments: &[Assignment]) -> FetchRequest {
     };
     let topics =
         assignments.chunk_by(|one, next| one.position.0 == next.position.0).filter_map(topic).collect();
+
     FetchRequest {
         max_wait_ms: MAX_WAIT_MS,
         min_bytes: 1,
@@ -151,6 +157,7 @@ fn topics(config: &RemoteStorageConfig) -> [CreatableTopic; 2] {
         ("remote.storage.enable", "false"),
         ("unclean.leader.election.enable", "false"),
     ];
+
     let entry = |(name, value): &(&str, &str)| CreatableTopicConfig {
         name: (*name).into(),
         value: Some((*value).into()),
@@ -163,6 +170,7 @@ fn topics(config: &RemoteStorageConfig) -> [CreatableTopic; 2] {
         configs: common.iter().chain(own).map(entry).collect(),
         ..Default::default()
     };
+
     [
         topic(
             metadata::TOPIC,

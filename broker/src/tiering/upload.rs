@@ -20,17 +20,20 @@ impl TieredPartition {
             NextUpload::WhenStable => return Ok(NextStep::Soon),
             NextUpload::Nothing => return Ok(NextStep::Later),
         };
+
         let _permit = storage.copiers.acquire(|| storage.config().copier_threads).await;
         let now = storage.monotonic();
         if storage.copy_quota.is_exceeded(now) || !storage.ownership.allows_writes(now) {
             return Ok(NextStep::Soon);
         }
+
         let size = view.backlog().first().map_or(0, |it| it.size);
         storage.copy_quota.record(usize::try_from(size).unwrap_or(usize::MAX), now);
         let exported = self.export(view.leader_epoch, base).await;
         let Some((export, indexes)) = self.counters.check(TieringCounter::CopyErrors, exported)? else {
             return Ok(NextStep::Soon);
         };
+
         self.counters.add(TieringCounter::CopyRequests, 1);
         self.counters
             .check(TieringCounter::CopyErrors, self.copy(view.leader_epoch, export, indexes).await)?;
@@ -47,6 +50,7 @@ impl TieredPartition {
         let partition = Arc::clone(&self.partition);
         let now = self.storage.environment.now();
         let allows_gaps = self.storage.config().allows_gaps;
+
         let export = move || {
             let export = match partition.export_segment(epoch, base, now) {
                 Err(PartitionError::NotLeader | PartitionError::FencedLeaderEpoch(_)) => None,
@@ -78,17 +82,20 @@ impl TieredPartition {
             has_aborts,
             now,
         ));
+
         let one = slice::from_ref(&segment);
         storage.publish(storage.log_of(self.id), vec![metadata::encode_start(&segment)?]).await?;
         let uploaded = storage.segments.upload(&segment, export, indexes).await;
         if uploaded.is_ok() {
             storage.environment.catch_up(storage.log_of(self.id)).await?;
         }
+
         if uploaded.is_err() || !self.may_finish(&segment, epoch, generation) {
             // This only frees the space early. The record stays until a later upload covers its offsets.
             drop(storage.segments.delete(one).await);
             return Ok(uploaded?);
         }
+
         storage.set_state(one, SegmentState::CopyFinished).await?;
         let start = segment.offsets.start;
         let end = segment.offsets.end.plus(-1);

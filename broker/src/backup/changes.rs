@@ -33,10 +33,12 @@ fn apply(controller: &mut Controller, change: &MetadataChange) -> Result<(), Bac
             Vec::new()
         }
         MetadataChange::CreateTopics(plan, topics) => {
-            return topics.iter().try_for_each(|it| create_topic(controller, plan, it));
+            return topics.iter().try_for_each(|topic| create_topic(controller, plan, topic));
         }
         MetadataChange::EndDownloads(topics) => {
-            return topics.iter().try_for_each(|(name, it)| end_download(controller, name, *it));
+            return topics
+                .iter()
+                .try_for_each(|(name, placement)| end_download(controller, name, *placement));
         }
         MetadataChange::State(entries) => entries.iter().map(StateEntry::record).collect(),
         MetadataChange::BeginRestore(plan, first_producer_id) => {
@@ -46,9 +48,10 @@ fn apply(controller: &mut Controller, change: &MetadataChange) -> Result<(), Bac
             return Err(BackupError::Refused(format!("this cluster is not being restored from {plan}")));
         }
         MetadataChange::EndRestore(_, records, entries) => {
-            let mut records = records.iter().map(|it| decode_record(it)).collect::<Result<Vec<_>, _>>()?;
+            let mut records =
+                records.iter().map(|encoded| decode_record(encoded)).collect::<Result<Vec<_>, _>>()?;
             // The new cluster's nodes may log in with the users that it was formatted with.
-            records.retain(|it| match it {
+            records.retain(|record| match record {
                 MetadataRecord::UserScramCredential(user) => {
                     !image.security.scram.contains_key(&(user.mechanism, user.name.clone()))
                 }
@@ -67,8 +70,11 @@ fn write(controller: &mut Controller, records: Vec<MetadataRecord>) -> Result<()
 
 /// Refuses to restore over existing data.
 pub(super) fn check_empty(image: &MetadataImage) -> Result<(), BackupError> {
-    let Some(topic) =
-        image.topics.iter().filter(|it| !has_tiering_state(&it.name)).min_by_key(|it| is_internal(&it.name))
+    let Some(topic) = image
+        .topics
+        .iter()
+        .filter(|topic| !has_tiering_state(&topic.name))
+        .min_by_key(|topic| is_internal(&topic.name))
     else {
         return Ok(());
     };
@@ -117,7 +123,7 @@ fn create_topic(
         return Ok(());
     }
 
-    let brokers = image.cluster.brokers.values().filter(|it| it.takes_partitions()).count();
+    let brokers = image.cluster.brokers.values().filter(|broker| broker.takes_partitions()).count();
     let replicas = topic.replicas.min(i16::try_from(brokers).unwrap_or(i16::MAX));
     let created = controller.new_topic_records(name.into(), id, topic.partitions.len(), replicas);
     let mut records =
@@ -142,8 +148,12 @@ fn create_topic(
         })
     }));
 
-    let offsets = topic.partitions.iter().enumerate().map(|(index, it)| {
-        StateEntry::set(name, &format!("{}{index}", state::OFFSETS), &format_args!("{}-{}", it.start, it.end))
+    let offsets = topic.partitions.iter().enumerate().map(|(index, range)| {
+        StateEntry::set(
+            name,
+            &format!("{}{index}", state::OFFSETS),
+            &format_args!("{}-{}", range.start, range.end),
+        )
     });
     let entries = [
         stored(plan),
@@ -151,7 +161,7 @@ fn create_topic(
         StateEntry::set(name, state::HOLD_UNTIL, &topic.hold_until),
         StateEntry::set(&state::notes(id), state::HOLD_EPOCH, &topic.leader_epoch),
     ];
-    records.extend(entries.into_iter().chain(offsets).map(|it| it.record()));
+    records.extend(entries.into_iter().chain(offsets).map(|entry| entry.record()));
 
     write(controller, records)
 }
@@ -164,7 +174,7 @@ fn end_download(controller: &mut Controller, name: &str, placement: u32) -> Resu
 
     let keys = state::values(image, name)
         .into_iter()
-        .flat_map(|it| it.keys())
+        .flat_map(|values| values.keys())
         .filter(|key| ***key != *state::HOLD_UNTIL);
     let records = keys.map(|key| StateEntry::remove(name, key).record()).collect();
     write(controller, records)
@@ -179,7 +189,7 @@ pub(super) fn placement_checksum(image: &MetadataImage, topic: &TopicImage) -> u
             partition
                 .replicas
                 .iter()
-                .flat_map(|id| image.broker(*id).map_or(-1, |it| it.epoch).to_be_bytes()),
+                .flat_map(|id| image.broker(*id).map_or(-1, |broker| broker.epoch).to_be_bytes()),
         );
     }
     crc32c(&bytes)

@@ -70,7 +70,10 @@ impl BackupCluster for ClusterNodes {
 
             let mut images = self.links.controller.image_changes();
             let fenced = async {
-                images.wait_for(|image| image.broker(broker).is_none_or(|it| it.fenced)).await.is_ok()
+                images
+                    .wait_for(|image| image.broker(broker).is_none_or(|registration| registration.fenced))
+                    .await
+                    .is_ok()
             };
             let response = tokio::select! {
                 response = peer.call(|_| request.wrap()) => response.map_err(BackupError::unavailable)?,

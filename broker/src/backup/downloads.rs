@@ -43,12 +43,16 @@ impl BackupService {
         let image = self.image();
         let partitions = Arc::clone(&self.partitions);
         let mut complete = partitions.all();
-        complete.retain(|it| state::is_downloading(&image, &it.name().topic));
-        complete.retain(|it| !it.has_remote_prefix() || self.has_tiered_history(it));
+        complete.retain(|partition| state::is_downloading(&image, &partition.name().topic));
+        complete.retain(|partition| !partition.has_remote_prefix() || self.has_tiered_history(partition));
 
         let persist = async move {
             partitions.checkpoint_restored(&complete).map_err(BackupError::unavailable)?;
-            Ok(complete.iter().filter(|it| !it.directory().is_offline()).map(|it| it.backup_key()).collect())
+            Ok(complete
+                .iter()
+                .filter(|partition| !partition.directory().is_offline())
+                .map(|partition| partition.backup_key())
+                .collect())
         };
         self.run_blocking(persist.boxed()).await?
     }
@@ -56,7 +60,7 @@ impl BackupService {
     /// Runs one task for each stored plan.
     pub(super) async fn supervise_downloads(self: Arc<Self>) {
         let new_plan = |image: &_| {
-            state::stored_plans(image).into_iter().find(|it| !self.downloads.lock().contains_key(it))
+            state::stored_plans(image).into_iter().find(|plan| !self.downloads.lock().contains_key(plan))
         };
 
         loop {
@@ -112,7 +116,7 @@ impl BackupService {
         let mut log = FailureLog::new("failed to download from the backup");
         loop {
             let mut pending: Vec<_> = replicas.lock().values().cloned().collect();
-            pending.retain(|it| is_internal(&it.partition.name().topic) == wants_internal);
+            pending.retain(|replica| is_internal(&replica.partition.name().topic) == wants_internal);
             let source = Arc::clone(source);
             let own = Arc::clone(&progress);
             let pass = async move { download_all(&source, &pending, &own).await };
@@ -125,20 +129,21 @@ impl BackupService {
         let logs = self.logs();
         let mut replicas = replicas.lock();
         let hosted = source.plan.partitions.keys().filter_map(|key| logs.find(*key));
-        let lacking =
-            hosted.filter(|it| it.is_restoring() && state::is_downloading(&logs.image, &it.name().topic));
+        let restoring = hosted.filter(|partition| {
+            partition.is_restoring() && state::is_downloading(&logs.image, &partition.name().topic)
+        });
 
-        let current = lacking
+        let current = restoring
             .map(|partition| {
                 let known = replicas
                     .remove(&partition.backup_key())
-                    .filter(|it| Arc::ptr_eq(&it.partition, &partition));
+                    .filter(|replica| Arc::ptr_eq(&replica.partition, &partition));
                 (partition.backup_key(), known.unwrap_or_else(|| RestoringReplica::attach(source, partition)))
             })
             .collect();
 
         for ended in std::mem::replace(&mut *replicas, current).into_values() {
-            if ended.prefix.try_lock().is_none_or(|it| it.is_some()) {
+            if ended.prefix.try_lock().is_none_or(|prefix| prefix.is_some()) {
                 self.setup.handle.spawn_blocking(move || ended.partition.discard_restore());
             }
         }
@@ -169,7 +174,7 @@ async fn download_all(
         }
     }
 
-    progress.lock().remaining_bytes = replicas.iter().map(|it| it.remaining_bytes()).sum();
+    progress.lock().remaining_bytes = replicas.iter().map(|replica| replica.remaining_bytes()).sum();
     download(&source.repository, &wanted, &mut target).await?.into_iter().fold(result, Result::and)
 }
 
@@ -181,7 +186,7 @@ impl RestoringReplica {
 
         let lacking = || self.partition.offsets_in_backup();
         let range = self.prefix.lock().as_ref().map_or_else(lacking, RestoredPrefix::remaining);
-        self.plan().map_or(0, |it| it.bytes_in(&range))
+        self.plan().map_or(0, |plan| plan.bytes_in(&range))
     }
 
     /// Starts the download if it fits beside the `claimed` bytes. A full disk would stop the producers.
@@ -189,13 +194,13 @@ impl RestoringReplica {
         let mut prefix = self.prefix.lock();
         let is_running = prefix.is_some();
         if !is_running && self.partition.awaits_prefix() {
-            *prefix = self.partition.begin_restore(clock::now()).map_err(|it| self.failure(&it))?;
+            *prefix = self.partition.begin_restore(clock::now()).map_err(|error| self.failure(&error))?;
         }
         drop(prefix);
 
         let bytes = self.remaining_bytes();
         if !is_running {
-            self.check_room(bytes, *claimed).map_err(|it| self.abandon(&it))?;
+            self.check_room(bytes, *claimed).map_err(|error| self.abandon(&error))?;
         }
         *claimed = claimed.saturating_add(bytes);
         Ok(())
@@ -242,7 +247,7 @@ impl DownloadTarget for ReplicaWriter<'_> {
             return Err(replica.abandon(&"the disk is full; expand it"));
         }
 
-        prefix.push(&batches).map_err(|it| replica.abandon(&it))?;
+        prefix.push(&batches).map_err(|error| replica.abandon(&error))?;
         *replica.prefix.lock() = Some(prefix);
 
         let remaining = &mut self.progress.lock().remaining_bytes;
@@ -265,7 +270,7 @@ impl DownloadTarget for ReplicaWriter<'_> {
     fn finish(&mut self, index: usize) -> Result<(), BackupError> {
         let Some(replica) = self.replicas.get(index) else { return Ok(()) };
         let Some(prefix) = replica.prefix.lock().take() else { return Ok(()) };
-        let sealed = prefix.seal().map_err(|it| replica.abandon(&it))?;
-        replica.partition.finish_restore(sealed, clock::now()).map_err(|it| replica.failure(&it))
+        let sealed = prefix.seal().map_err(|error| replica.abandon(&error))?;
+        replica.partition.finish_restore(sealed, clock::now()).map_err(|error| replica.failure(&error))
     }
 }

@@ -39,13 +39,16 @@ pub struct HostedLogs {
 impl HostedLogs {
     pub(super) fn find(&self, key: PartitionKey) -> Option<Arc<Partition>> {
         let topic = self.image.topics.by_id(&key.topic_id())?;
-        self.partitions.find(&topic.name, key.index).filter(|it| it.topic_id() == topic.id)
+        self.partitions.find(&topic.name, key.index).filter(|partition| partition.topic_id() == topic.id)
     }
 
     /// Handles `BackupRequest::Sample`.
     pub fn sample(&self, scope: SampleScope) -> Vec<PartitionSample> {
         let all = self.partitions.all();
-        all.iter().filter(|it| scope.includes(&it.name().topic)).filter_map(|it| it.backup_sample()).collect()
+        all.iter()
+            .filter(|partition| scope.includes(&partition.name().topic))
+            .filter_map(|partition| partition.backup_sample())
+            .collect()
     }
 
     /// Handles `BackupRequest::Epochs`.
@@ -54,7 +57,7 @@ impl HostedLogs {
             let partition = self.find(*key)?;
             let epochs = partition.lineage().ok()?.epochs;
             partition.check_leader(epoch.0).ok()?;
-            Some(epochs.iter().map(|it| (it.epoch, it.start)).collect())
+            Some(epochs.iter().map(|entry| (entry.epoch, entry.start)).collect())
         };
         wanted.iter().map(history).collect()
     }
@@ -89,7 +92,7 @@ impl LeaderLogs for HostedLogs {
     }
 
     fn limit_cleaner(&self, key: PartitionKey, limit: Offset, position: Option<Offset>) {
-        self.find(key).into_iter().for_each(|it| it.limit_cleaning(limit, position));
+        self.find(key).into_iter().for_each(|partition| partition.limit_cleaning(limit, position));
     }
 
     fn is_out_of_time(&self) -> bool {
@@ -102,8 +105,8 @@ impl LeaderLogs for HostedLogs {
 
     fn is_restoring(&self, key: PartitionKey, offset: Offset) -> bool {
         self.find(key)
-            .filter(|it| it.is_restoring())
-            .and_then(|it| state::restored_offsets(&self.image, &it.name().topic, key.index))
+            .filter(|partition| partition.is_restoring())
+            .and_then(|partition| state::restored_offsets(&self.image, &partition.name().topic, key.index))
             .is_some_and(|(_, end)| offset < end)
     }
 }
@@ -114,11 +117,14 @@ pub async fn hold(
     nonce: u64,
     duration_ms: i64,
 ) -> Vec<HeldCoordinator> {
-    ask_all(coordinator, move |index, transactions, turn| {
-        let epoch = LeaderEpoch(turn.image().partition(Transactions::TOPIC, index)?.leader_epoch);
-        turn.hold(nonce, duration_ms.min(MAX_HOLD_MS));
-        let committing = transactions.committing(turn).into_iter().flat_map(|it| {
-            it.partitions.iter().map(|(topic, index)| (topic.to_string(), *index, it.producer.id))
+    ask_all(coordinator, move |index, transactions, context| {
+        let epoch = LeaderEpoch(context.image().partition(Transactions::TOPIC, index)?.leader_epoch);
+        context.hold(nonce, duration_ms.min(MAX_HOLD_MS));
+        let committing = transactions.committing(context).into_iter().flat_map(|transaction| {
+            transaction
+                .partitions
+                .iter()
+                .map(|(topic, index)| (topic.to_string(), *index, transaction.producer.id))
         });
         Some(HeldCoordinator { index, epoch, committing: committing.collect() })
     })
@@ -127,15 +133,17 @@ pub async fn hold(
 
 /// Handles `BackupRequest::Release`.
 pub async fn release(coordinator: &Coordinator<Transactions>, nonce: u64) -> Vec<i32> {
-    ask_all(coordinator, move |index, _, turn| turn.end_hold(nonce).then_some(index)).await
+    ask_all(coordinator, move |index, _, context| context.end_hold(nonce).then_some(index)).await
 }
 
 async fn ask_all<T: Send + 'static>(
     coordinator: &Coordinator<Transactions>,
     job: impl FnOnce(i32, &Transactions, &mut WriteContext<Transactions>) -> Option<T> + Copy + Send + 'static,
 ) -> Vec<T> {
-    let ask =
-        |index| coordinator.ask_partition(index, move |it, turn, reply| reply.send(Ok(job(index, it, turn))));
+    let ask = |index| {
+        coordinator
+            .ask_partition(index, move |machine, context, reply| reply.send(Ok(job(index, machine, context))))
+    };
     let answers = join_all(coordinator.hosted_partitions().into_iter().map(ask)).await;
     answers.into_iter().flatten().flatten().collect()
 }

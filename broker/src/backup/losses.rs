@@ -22,7 +22,7 @@ impl BackupService {
         if !self.allows_damaged(plan, &lost.topic) {
             return Err(without_consent(damage));
         }
-        let topic_id = self.image().topics.by_name(&lost.topic).map(|it| it.id).ok_or(damage)?;
+        let topic_id = self.image().topics.by_name(&lost.topic).map(|topic| topic.id).ok_or(damage)?;
         self.record_losses(&[(topic_id, lost)]).await
     }
 

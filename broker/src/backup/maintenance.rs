@@ -99,13 +99,15 @@ impl AuditSchedule {
     fn note_outcome(&mut self, error: Option<&BackupError>) {
         self.log.note(error);
         let repeated = error.filter(|_| self.has_failed);
-        self.problem = repeated.map(|it| format!("the search for missing packs fails: {it}"));
+        self.problem = repeated.map(|error| format!("the search for missing packs fails: {error}"));
         self.has_failed = error.is_some();
     }
 
     /// Hands the report of a finished audit to the coordinator.
     pub(super) fn finish(&mut self, coordinator: &mut BackupCoordinator) {
-        let Some(finished) = self.running.as_mut().and_then(|it| it.try_recv().ok()) else { return };
+        let Some(finished) = self.running.as_mut().and_then(|receiver| receiver.try_recv().ok()) else {
+            return;
+        };
         self.running = None;
         self.due = finished.next_due;
         self.note_outcome(finished.result.as_ref().err());
@@ -132,7 +134,7 @@ mod tests {
         let denied = BackupError::Refused("denied".to_owned());
         for (error, is_shown) in [(Some(&denied), false), (Some(&denied), true), (None, false)] {
             audits.note_outcome(error);
-            assert_eq!(audits.problem.as_ref().is_some_and(|it| it.contains("denied")), is_shown);
+            assert_eq!(audits.problem.as_ref().is_some_and(|problem| problem.contains("denied")), is_shown);
         }
     }
 }

@@ -69,7 +69,7 @@ impl BackupService {
 
     /// Whether the deletion of this topic should wait for a last point.
     pub fn wants_point_before_deleting(&self, topic: &str) -> bool {
-        self.setup.backup.as_ref().is_some_and(|it| !(it.excludes)(topic))
+        self.setup.backup.as_ref().is_some_and(|settings| !(settings.excludes)(topic))
             && self.point_requests.timed_out.lock().is_none_or(|at| at.elapsed() >= TIMEOUT_BACKOFF)
     }
 

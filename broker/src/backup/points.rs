@@ -53,22 +53,22 @@ impl<'a> PointTaker<'a> {
     pub(super) async fn take(&mut self) -> Duration {
         // A request that arrives after the sampling has begun needs the next point.
         self.waiting.append(&mut self.service.point_requests.take());
-        self.waiting.retain(|it| !it.is_closed());
+        self.waiting.retain(|waiter| !waiter.is_closed());
         self.audits.finish(&mut self.coordinator);
 
         let began = clock::monotonic();
         let taken = self.coordinator.take_point(&self.service.cluster).await;
-        let has_backlog = taken.as_ref().is_ok_and(|it| it.has_backlog);
+        let has_backlog = taken.as_ref().is_ok_and(|point| point.has_backlog);
         let outcome = taken.and_then(|taken| {
             // If the last collection is still running, a later one makes up for this one.
-            taken.collection.into_iter().for_each(|it| drop(self.collections.try_send(it)));
-            taken.problem.map_or(Ok(taken.id.time), |it| Err(BackupError::Unavailable(it)))
+            taken.collection.into_iter().for_each(|collection| drop(self.collections.try_send(collection)));
+            taken.problem.map_or(Ok(taken.id.time), |problem| Err(BackupError::Unavailable(problem)))
         });
 
         self.update_status(began, outcome.as_ref().err());
         self.audits.start_if_due(self.service, &self.coordinator);
         if !has_backlog {
-            self.waiting.drain(..).for_each(|it| drop(it.send(outcome.clone())));
+            self.waiting.drain(..).for_each(|waiter| drop(waiter.send(outcome.clone())));
         }
 
         let failing = self.log.note(outcome.as_ref().err());
@@ -86,7 +86,9 @@ impl<'a> PointTaker<'a> {
         status.window = self.coordinator.window();
         status.index_bytes = self.coordinator.index_bytes();
         status.other_problems = self.coordinator.problems();
-        status.other_problems.extend(self.audits.problem.clone().map(|it| (ProblemKind::AuditFailing, it)));
+        status
+            .other_problems
+            .extend(self.audits.problem.clone().map(|message| (ProblemKind::AuditFailing, message)));
 
         status.problem = problem.cloned();
         if problem.is_none() {

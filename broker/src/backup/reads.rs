@@ -99,7 +99,7 @@ impl RestoringReplica {
     async fn download(&self, offset: Offset) -> Result<BackupSlice, PartitionError> {
         let _permit = self.source.readers.acquire().await;
         let plan = self.plan().ok_or(PartitionError::RemoteNotReady)?;
-        let hint = self.positions.lock().iter().find(|it| it.offset == offset).copied();
+        let hint = self.positions.lock().iter().find(|position| position.offset == offset).copied();
         let read = match plan.read(&self.source.repository, offset, hint).await {
             Err(damage @ BackupError::Damaged(_)) => self.read_past_damage(plan, offset, damage).await,
             read => read,
@@ -140,7 +140,7 @@ impl RestoringReplica {
 
         if has_failed {
             tokio::time::sleep(RETRY_BACKOFF).await;
-            self.source.reads.lock().results.retain(|(of, _)| *of != key);
+            self.source.reads.lock().results.retain(|(other, _)| *other != key);
         }
     }
 }
@@ -151,7 +151,7 @@ impl RemoteTier for RestoringReplica {
         let mut reads = self.source.reads.lock();
         let found = reads.results.iter().find(|((partition, from), result)| {
             *partition == own
-                && (*from..result.as_ref().map_or(from.plus(1), |it| it.next.offset)).contains(&offset)
+                && (*from..result.as_ref().map_or(from.plus(1), |slice| slice.next.offset)).contains(&offset)
         });
         if let Some((_, result)) = found {
             return deliver(result.clone()?, &fetch);
@@ -215,7 +215,7 @@ fn deliver(mut slice: BackupSlice, fetch: &RemoteFetch) -> Result<RemoteSlice, P
     }
 
     // A consumer that never sees the marker would drop the producer's later records too.
-    slice.aborted.retain(|it| fetch.reads_committed && it.last_offset >= fetch.offsets.start);
+    slice.aborted.retain(|txn| fetch.reads_committed && txn.last_offset >= fetch.offsets.start);
     Ok(RemoteSlice::Records(slice.batches.slice(range), slice.aborted))
 }
 

@@ -111,7 +111,7 @@ impl BackupService {
             let id = PlanId { source, nonce: self.cluster.nonce() };
             plan.revoked = repository.revoked_after(&catalog).await?;
             if self.setup.is_drill {
-                plan.records.retain(|it| !limits_clients(it));
+                plan.records.retain(|record| !limits_clients(record));
             }
 
             self.store_plan(&id, &plan).await?;
@@ -127,7 +127,7 @@ impl BackupService {
         let time = request.point.time.map_or("the newest point".to_owned(), time::format);
         let id = self.partitions.context().node_id;
         let requested = format!("{source} at {time}");
-        let epoch = self.image().broker(id).map_or(-1, |it| it.epoch);
+        let epoch = self.image().broker(id).map_or(-1, |broker| broker.epoch);
         let entry =
             StateEntry::set(CLUSTER, &format!("{}{id}", state::REQUESTED), &format!("{epoch} {requested}"));
         self.cluster.change(MetadataChange::State(vec![entry])).await.map(|()| requested)
@@ -228,7 +228,7 @@ impl BackupService {
             self.delete_plan(&id).await?;
         }
         created?;
-        let hold_until = plan.topics.first().map(|it| it.hold_until).unwrap_or_default();
+        let hold_until = plan.topics.first().map(|topic| topic.hold_until).unwrap_or_default();
 
         let mut groups = self.commit_offsets(&request.new_name, offsets).await;
         groups.extend(self.reset_share_offsets(share_offsets, &mut warnings).await);

@@ -30,7 +30,7 @@ impl HoldTimer {
     fn due(&mut self, ends: impl IntoIterator<Item = TimestampMs>, now: Now) -> BTreeSet<TimestampMs> {
         let monotonic = Millis(now.monotonic_ms);
         let known = std::mem::take(&mut self.deadlines);
-        for end in ends.into_iter().filter(|it| it.0 <= now.wall_ms) {
+        for end in ends.into_iter().filter(|end| end.0 <= now.wall_ms) {
             let grace_ms = now.wall_ms.saturating_sub(end.0).min(MAX_GRACE_MS);
             self.deadlines.insert(end, known.get(&end).copied().unwrap_or(monotonic.plus(grace_ms)));
         }
@@ -51,7 +51,7 @@ impl BackupService {
     /// The time has passed, the topic is unknown, there is no hold to extend, or the controller is not
     /// available.
     pub async fn change_holds(&self, change: RetentionHoldChange) -> Result<Vec<String>, BackupError> {
-        if let Some(until) = change.until.filter(|it| *it <= self.cluster.now()) {
+        if let Some(until) = change.until.filter(|until| *until <= self.cluster.now()) {
             let until = time::format(until);
             return Err(BackupError::Refused(format!(
                 "{until} has passed: choose a later time, or end the hold"
@@ -59,13 +59,13 @@ impl BackupService {
         }
 
         let image = self.cluster.fresh_image().await?;
-        if let Some(topic) = change.topic.as_deref().filter(|it| image.topics.by_name(it).is_none()) {
+        if let Some(topic) = change.topic.as_deref().filter(|name| image.topics.by_name(name).is_none()) {
             return Err(BackupError::Refused(format!("the topic {topic} does not exist: check the name")));
         }
 
-        let mut topics: Vec<_> = image.topics.iter().map(|it| it.name.to_string()).collect();
-        topics.retain(|it| change.topic.as_ref().is_none_or(|wanted| wanted == it));
-        topics.retain(|it| state::held_below_epoch(&image, it).is_some());
+        let mut topics: Vec<_> = image.topics.iter().map(|topic| topic.name.to_string()).collect();
+        topics.retain(|name| change.topic.as_ref().is_none_or(|wanted| wanted == name));
+        topics.retain(|name| state::held_below_epoch(&image, name).is_some());
         if topics.is_empty() && change.until.is_some() {
             let message = "no such topic has a retention hold: raise retention.ms to keep records for longer";
             return Err(BackupError::Refused(message.to_owned()));
@@ -102,7 +102,7 @@ impl BackupService {
 
         let requests = for_all(&state::active_brokers(&self.image()), &ProbeRequest);
         let probes = call_each(&self.cluster, requests).await;
-        let earliest = probes.into_iter().filter_map(|(_, it)| Some(it.ok()?.now)).min();
+        let earliest = probes.into_iter().filter_map(|(_, probe)| Some(probe.ok()?.now)).min();
         ends.retain(|end| earliest.is_none_or(|now| *end <= now));
 
         let mut holds = state::holds(&*self.cluster.fresh_image().await?);

@@ -143,13 +143,16 @@ impl BackupService {
             let has = |broker: &i32, index: &i32| {
                 complete.contains(&(*broker, PartitionKey::new(topic.id, *index)))
             };
-            topic.partitions.iter().all(|(index, it)| it.replicas.iter().all(|broker| has(broker, index)))
+            topic
+                .partitions
+                .iter()
+                .all(|(index, state)| state.replicas.iter().all(|broker| has(broker, index)))
         };
 
         let ended: Vec<_> = topics
             .into_iter()
             .filter(is_complete)
-            .map(|it| (it.name.to_string(), placement_checksum(image, it)))
+            .map(|topic| (topic.name.to_string(), placement_checksum(image, topic)))
             .collect();
         if ended.is_empty() { Ok(()) } else { self.cluster.change(MetadataChange::EndDownloads(ended)).await }
     }
@@ -175,8 +178,8 @@ impl FailureLog {
         };
 
         let failing = self.since.get_or_insert_with(Instant::now).elapsed();
-        let may_pass = matches!(error, BackupError::Unavailable(_)) && failing < QUIET;
-        if may_pass || self.logged.is_some_and(|at| at.elapsed() < 60 * SECOND) {
+        let is_transient = matches!(error, BackupError::Unavailable(_)) && failing < QUIET;
+        if is_transient || self.logged.is_some_and(|at| at.elapsed() < 60 * SECOND) {
             debug!(%error, "{}; retrying", self.message);
         } else {
             self.logged = Some(Instant::now());

@@ -124,7 +124,7 @@ impl BackupService {
     /// Handles `BackupRequest::Status`.
     pub fn status(&self) -> BackupStatus {
         let image = self.image();
-        let source = state::get::<PlanId>(&image, CLUSTER, state::PLAN).map(|it| it.source);
+        let source = state::get::<PlanId>(&image, CLUSTER, state::PLAN).map(|plan| plan.source);
         let mut status = self.coordinator_status.lock().report(source.as_deref(), Now::read());
         status.details.is_enabled = self.is_enabled();
         status.details.lost = state::lost_ranges(&image);
@@ -139,8 +139,15 @@ impl BackupService {
                 .iter()
                 .map(|(name, _)| name.to_string())
                 .collect(),
-            remaining_bytes: downloads.values().flatten().map(|it| it.lock().remaining_bytes).sum(),
-            download_problem: downloads.values().flatten().find_map(|it| it.lock().problem.clone()),
+            remaining_bytes: downloads
+                .values()
+                .flatten()
+                .map(|progress| progress.lock().remaining_bytes)
+                .sum(),
+            download_problem: downloads
+                .values()
+                .flatten()
+                .find_map(|progress| progress.lock().problem.clone()),
             ..status
         }
     }
@@ -155,7 +162,7 @@ impl BackupService {
             .subscribe()
             .wait_for(|image| wanted(image))
             .await
-            .map_or_else(|_| self.image(), |it| Arc::clone(&it))
+            .map_or_else(|_| self.image(), |image| Arc::clone(&image))
     }
 
     pub(super) fn coordinates(&self, image: &MetadataImage) -> bool {

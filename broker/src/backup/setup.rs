@@ -130,7 +130,12 @@ fn check_drill(config: &Config) -> Result<(), BackupError> {
 }
 
 fn backup_settings(config: &Config) -> Result<BackupSettings, BackupError> {
-    if config.backup.excluded_topics.as_ref().is_some_and(|it| it.contains(',') && !it.contains('{')) {
+    if config
+        .backup
+        .excluded_topics
+        .as_ref()
+        .is_some_and(|pattern| pattern.contains(',') && !pattern.contains('{'))
+    {
         let message =
             "ottla.backup.exclude.topics is one regular expression: separate names with |, not commas";
         return Err(BackupError::Refused(message.to_owned()));
@@ -139,8 +144,9 @@ fn backup_settings(config: &Config) -> Result<BackupSettings, BackupError> {
     let excluded = config.backup.excluded_topics.as_deref().map(JavaRegex::new).transpose();
     let excluded =
         excluded.map_err(|error| BackupError::Refused(format!("ottla.backup.exclude.topics: {error}")))?;
-    let excludes =
-        move |topic: &str| has_tiering_state(topic) || excluded.as_ref().is_some_and(|it| it.is_match(topic));
+    let excludes = move |topic: &str| {
+        has_tiering_state(topic) || excluded.as_ref().is_some_and(|regex| regex.is_match(topic))
+    };
 
     Ok(BackupSettings {
         excludes: Arc::new(excludes),

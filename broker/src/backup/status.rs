@@ -90,7 +90,7 @@ mod tests {
         CoordinatorStatus {
             since: Some(Millis(0)),
             interval_ms: 5000,
-            window: time.map(|it| (TimestampMs(0), TimestampMs(it))),
+            window: time.map(|ms| (TimestampMs(0), TimestampMs(ms))),
             ..CoordinatorStatus::default()
         }
     }

@@ -52,8 +52,8 @@ impl BackupService {
     pub(super) fn has_tiered_history(&self, partition: &Arc<Partition>) -> bool {
         self.tiering
             .as_ref()
-            .and_then(|it| it.target(partition)?.missing_history())
-            .is_some_and(|it| it.is_empty())
+            .and_then(|tier| tier.target(partition)?.missing_history())
+            .is_some_and(|missing| missing.is_empty())
     }
 
     pub(super) async fn copy_history(
@@ -65,13 +65,16 @@ impl BackupService {
         let mut log = FailureLog::new("failed to copy restored records to tiered storage");
         loop {
             let mut led: Vec<_> = replicas.lock().values().cloned().collect();
-            led.retain(|it| it.partition.is_tiered() == Some(true) && it.partition.leadership().here);
+            led.retain(|replica| {
+                replica.partition.is_tiered() == Some(true) && replica.partition.leadership().here
+            });
 
             let source = Arc::clone(source);
             let tiering = self.tiering.clone();
             let own = Arc::clone(&progress);
             let pass = async move { copy_one_chunk_each(&source, tiering, &led, &own).await };
-            let results = self.run_blocking(pass.boxed()).await.flatten().unwrap_or_else(|it| vec![Err(it)]);
+            let results =
+                self.run_blocking(pass.boxed()).await.flatten().unwrap_or_else(|error| vec![Err(error)]);
 
             let has_advanced = results.iter().any(Result::is_ok);
             let problem = results.into_iter().find_map(Result::err);
@@ -93,15 +96,16 @@ async fn copy_one_chunk_each(
     progress: &Progress,
 ) -> Result<CopyResults, BackupError> {
     let mut queue: VecDeque<_> =
-        led.iter().filter_map(|it| HistoryCopy::of(it, tiering.as_deref()?)).collect();
-    progress.lock().remaining_bytes = led.iter().map(|it| missing_bytes(it, tiering.as_deref())).sum();
+        led.iter().filter_map(|replica| HistoryCopy::of(replica, tiering.as_deref()?)).collect();
+    progress.lock().remaining_bytes =
+        led.iter().map(|replica| missing_bytes(replica, tiering.as_deref())).sum();
 
     let mut results = CopyResults::new();
     let Some(first) = led.first() else { return Ok(results) };
     let tiering =
         tiering.ok_or_else(|| first.failure(&"tiered storage is off on this broker; set rsm.config.*"))?;
 
-    while !queue.is_empty() && tiering.accepts_imports().map_err(|it| first.failure(&it))? {
+    while !queue.is_empty() && tiering.accepts_imports().map_err(|error| first.failure(&error))? {
         let round = CopyRound::begin(&mut queue, &mut results);
         results.extend(round.run(source, progress).await?);
     }
@@ -110,9 +114,9 @@ async fn copy_one_chunk_each(
 
 /// All restored records count until the remote segments are known.
 fn missing_bytes(replica: &RestoringReplica, tiering: Option<&dyn ImportTier>) -> u64 {
-    let known = tiering.and_then(|it| it.target(&replica.partition)?.missing_history());
+    let known = tiering.and_then(|tier| tier.target(&replica.partition)?.missing_history());
     let missing = known.unwrap_or_else(|| replica.partition.offsets_in_backup());
-    replica.plan().filter(|_| !missing.is_empty()).map_or(0, |it| it.bytes_in(&missing))
+    replica.plan().filter(|_| !missing.is_empty()).map_or(0, |plan| plan.bytes_in(&missing))
 }
 
 impl<'a> HistoryCopy<'a> {
@@ -121,7 +125,7 @@ impl<'a> HistoryCopy<'a> {
         replica.partition.check_leader(epoch.0).ok()?;
 
         let tiered = tiering.target(&replica.partition)?;
-        let missing = tiered.missing_history().filter(|it| !it.is_empty())?;
+        let missing = tiered.missing_history().filter(|range| !range.is_empty())?;
         Some(Self { replica, plan: replica.plan()?, tiered, epoch, missing })
     }
 
@@ -134,10 +138,10 @@ impl<'a> HistoryCopy<'a> {
 
     fn stage(self, chunk: HistoryChunk, claimed: u64) -> Result<StagedChunk<'a>, BackupError> {
         let replica = self.replica;
-        replica.check_room(chunk.bytes, claimed).map_err(|it| replica.failure(&it))?;
+        replica.check_room(chunk.bytes, claimed).map_err(|error| replica.failure(&error))?;
 
         let prefix =
-            replica.partition.begin_staging(&chunk, clock::now()).map_err(|it| replica.failure(&it))?;
+            replica.partition.begin_staging(&chunk, clock::now()).map_err(|error| replica.failure(&error))?;
         Ok(StagedChunk { copy: self, chunk, prefix })
     }
 }
@@ -171,8 +175,9 @@ impl<'a> CopyRound<'a> {
 
     async fn run(mut self, source: &RestoreSource, progress: &Progress) -> Result<CopyResults, BackupError> {
         let _cleanup =
-            StagingCleanup(self.0.iter().map(|it| Arc::clone(&it.copy.replica.partition)).collect());
-        let wanted: Vec<_> = self.0.iter().map(|it| (it.copy.plan, it.chunk.offsets.clone())).collect();
+            StagingCleanup(self.0.iter().map(|staged| Arc::clone(&staged.copy.replica.partition)).collect());
+        let wanted: Vec<_> =
+            self.0.iter().map(|staged| (staged.copy.plan, staged.chunk.offsets.clone())).collect();
         let downloads = download(&source.repository, &wanted, &mut self).await?;
 
         let mut uploads = Vec::new();
@@ -188,7 +193,7 @@ struct StagingCleanup(Vec<Arc<Partition>>);
 
 impl Drop for StagingCleanup {
     fn drop(&mut self) {
-        self.0.iter().for_each(|it| it.discard_staging());
+        self.0.iter().for_each(|partition| partition.discard_staging());
     }
 }
 
@@ -201,7 +206,7 @@ impl StagedChunk<'_> {
         downloaded?;
         let replica = self.copy.replica;
         let bytes = self.chunk.bytes;
-        self.upload().await.map_err(|it| replica.failure(&it))?;
+        self.upload().await.map_err(|error| replica.failure(&error))?;
 
         let remaining = &mut progress.lock().remaining_bytes;
         *remaining = remaining.saturating_sub(bytes);
@@ -219,8 +224,8 @@ impl StagedChunk<'_> {
 impl DownloadTarget for CopyRound<'_> {
     fn append(&mut self, index: usize, batches: Bytes) -> Result<(), BackupError> {
         let Some(StagedChunk { copy, prefix, .. }) = self.0.get_mut(index) else { return Ok(()) };
-        copy.replica.partition.check_leader(copy.epoch.0).map_err(|it| copy.replica.failure(&it))?;
-        prefix.push(&batches).map_err(|it| copy.replica.failure(&it))
+        copy.replica.partition.check_leader(copy.epoch.0).map_err(|error| copy.replica.failure(&error))?;
+        prefix.push(&batches).map_err(|error| copy.replica.failure(&error))
     }
 
     fn accept_loss(

@@ -18,7 +18,7 @@ impl BackupService {
     /// Returns warnings.
     pub(super) async fn abort_writers(&self, topic: &str) -> Result<Vec<String>, BackupError> {
         let image = self.cluster.fresh_image().await?;
-        let coordinators = image.topics.by_name(TRANSACTIONS_TOPIC).map_or(0, |it| it.partitions.len());
+        let coordinators = image.topics.by_name(TRANSACTIONS_TOPIC).map_or(0, |topic| topic.partitions.len());
         if coordinators == 0 {
             return Ok(Vec::new());
         }
@@ -27,7 +27,7 @@ impl BackupService {
         let requests = for_all(&state::active_brokers(&image), &request);
         let results = call_each(&self.cluster, requests).await;
         let aborted: BTreeMap<_, _> =
-            results.into_iter().flat_map(|(_, it)| it.unwrap_or_default()).collect();
+            results.into_iter().flat_map(|(_, result)| result.unwrap_or_default()).collect();
 
         let describe =
             |id| format!("aborted the open transaction of {id}, which had written to the deleted topic");
@@ -43,11 +43,11 @@ impl BackupService {
 
     pub(super) async fn commit_offsets(&self, topic: &str, offsets: Vec<GroupOffset>) -> GroupOutcomes {
         // Also without offsets: each broker answers once it serves the topic.
-        let metadata_offset = self.cluster.fresh_image().await.map_or(0, |it| it.offset());
+        let metadata_offset = self.cluster.fresh_image().await.map_or(0, |image| image.offset());
         let request = CommitOffsetsRequest { metadata_offset, topic: topic.to_owned(), offsets };
         let requests = for_all(&state::active_brokers(&self.image()), &request);
         let results = call_each(&self.cluster, requests).await;
-        outcomes(&request.offsets, results.into_iter().flat_map(|(_, it)| it.unwrap_or_default()))
+        outcomes(&request.offsets, results.into_iter().flat_map(|(_, result)| result.unwrap_or_default()))
     }
 
     /// Must follow [`Self::commit_offsets`], after which all share coordinators know the topic.
@@ -63,11 +63,13 @@ impl BackupService {
         let request = ShareOffsetsRequest(offsets);
         let requests = for_all(&state::active_brokers(&self.image()), &request);
         let results = call_each(&self.cluster, requests).await;
-        let groups = outcomes(&request.0, results.into_iter().flat_map(|(_, it)| it.unwrap_or_default()));
+        let groups =
+            outcomes(&request.0, results.into_iter().flat_map(|(_, result)| result.unwrap_or_default()));
 
         for (group, _) in groups.iter().filter(|(_, is_restored)| !is_restored) {
-            let own = request.0.iter().filter(|it| it.group == *group);
-            let starts: Vec<_> = own.map(|it| format!("{}:{}", it.partition.index, it.offset)).collect();
+            let own = request.0.iter().filter(|commit| commit.group == *group);
+            let starts: Vec<_> =
+                own.map(|commit| format!("{}:{}", commit.partition.index, commit.offset)).collect();
             warnings.push(format!(
                 "the share group {group} may skip its backlog: stop its members, and reset it to these \
                  partitions and offsets: {}",
@@ -80,6 +82,6 @@ impl BackupService {
 
 fn outcomes(offsets: &[GroupOffset], restored: impl Iterator<Item = String>) -> GroupOutcomes {
     let restored: BTreeSet<_> = restored.collect();
-    let groups: BTreeSet<_> = offsets.iter().map(|it| &it.group).collect();
+    let groups: BTreeSet<_> = offsets.iter().map(|commit| &commit.group).collect();
     groups.into_iter().map(|group| (group.clone(), restored.contains(group))).collect()
 }

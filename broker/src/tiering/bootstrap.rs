@@ -22,17 +22,17 @@ impl TieredPartition {
         let leader = (leadership.leader, leadership.epoch);
         let own = self.partition.lineage()?;
 
-        let ask =
+        let list_offset =
             |timestamp| storage.environment.list_offset(leader, self.partition.name().clone(), timestamp);
-        let start = ask(EARLIEST).await?;
-        let mut target = ask(EARLIEST_LOCAL).await?;
+        let start = list_offset(EARLIEST).await?;
+        let mut target = list_offset(EARLIEST_LOCAL).await?;
         if own.end.max(start) >= target {
             return Ok(());
         }
 
         if storage.config().follower_skips_uploaded && own.start == own.end {
             // Leaders before Kafka 4.2 do not know this timestamp (KIP-1023).
-            target = target.max(ask(EARLIEST_PENDING_UPLOAD).await.unwrap_or(target));
+            target = target.max(list_offset(EARLIEST_PENDING_UPLOAD).await.unwrap_or(target));
         }
 
         self.counters.add(TieringCounter::BootstrapRequests, 1);
@@ -65,9 +65,11 @@ impl TieredPartition {
     ) -> Result<Arc<RemoteSegment>, TaskError> {
         let remote = self.remote_log().unwrap_or_default();
         let name = self.partition.name();
-        let mut candidates: Vec<_> =
-            remote.finished().filter(|it| (it.offsets.start..=it.offsets.end).contains(&target)).collect();
-        candidates.sort_by_key(|it| it.offsets.end);
+        let mut candidates: Vec<_> = remote
+            .finished()
+            .filter(|segment| (segment.offsets.start..=segment.offsets.end).contains(&target))
+            .collect();
+        candidates.sort_by_key(|segment| segment.offsets.end);
 
         for segment in candidates {
             let Some(epoch) = segment.epoch_at(segment.offsets.end.plus(-1)) else { continue };

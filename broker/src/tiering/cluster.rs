@@ -48,7 +48,7 @@ pub(super) struct ClusterEnvironment {
 /// The ID of an internal topic, and the ID and the epoch of the partition's leader.
 pub(super) fn locate(image: &MetadataImage, log: StateLog) -> Result<(Uuid, (i32, i32)), TaskError> {
     let name = log.name();
-    let state = image.partition(&name.topic, name.partition).filter(|it| it.leader >= 0);
+    let state = image.partition(&name.topic, name.partition).filter(|state| state.leader >= 0);
     let found = image.topics.by_name(&name.topic).zip(state);
     let (topic, state) =
         found.ok_or_else(|| TaskError::Unavailable(format!("{name} does not exist or has no leader")))?;
@@ -102,8 +102,8 @@ impl ClusterEnvironment {
         };
 
         let response = self.call(leader, request).await?;
-        let row = response.topics.first().and_then(|it| it.partitions.first());
-        checked(&name, leader, row.map(|it| (it.error_code, Offset(it.offset))))
+        let row = response.topics.first().and_then(|topic| topic.partitions.first());
+        checked(&name, leader, row.map(|row| (row.error_code, Offset(row.offset))))
     }
 
     /// Returns a position within the batch, which is consumed as a whole.
@@ -124,8 +124,8 @@ impl ClusterEnvironment {
         let request = ProduceRequest { acks: -1, timeout_ms: TIMEOUT_MS, topic_data, ..Default::default() };
 
         let response = self.call(leader, request).await?;
-        let row = response.responses.first().and_then(|it| it.partition_responses.first());
-        checked(&name, leader, row.map(|it| (it.error_code, (topic_id, Offset(it.base_offset).plus(1)))))
+        let row = response.responses.first().and_then(|topic| topic.partition_responses.first());
+        checked(&name, leader, row.map(|row| (row.error_code, (topic_id, Offset(row.base_offset).plus(1)))))
     }
 
     /// The log end offset, because a new leader's high watermark can lag behind what is committed.
@@ -210,8 +210,8 @@ impl Environment for ClusterEnvironment {
 
         Box::pin(async move {
             let response = self.call(leader.0, request).await?;
-            let row = response.topics.first().and_then(|it| it.partitions.first());
-            let row = checked(&name, leader.0, row.map(|it| (it.error_code, it)))?;
+            let row = response.topics.first().and_then(|topic| topic.partitions.first());
+            let row = checked(&name, leader.0, row.map(|row| (row.error_code, row)))?;
             Ok((row.leader_epoch == epoch.0).then_some(Offset(row.end_offset)))
         })
     }

@@ -50,7 +50,7 @@ impl TieredPartition {
     async fn due_after_disabling(&self, view: &LeaderView) -> Result<Vec<Arc<RemoteSegment>>, TaskError> {
         let mut due: Vec<_> = plan::deletable(&view.remote, view.now).cloned().collect();
         if !view.config.delete_remote_on_disable {
-            due.retain(|it| it.state == SegmentState::DeleteStarted);
+            due.retain(|segment| segment.state == SegmentState::DeleteStarted);
         } else if !due.is_empty() {
             // This broker may not have heard yet that tiering was enabled.
             let image = self.storage.environment.fresh_image().await?;
@@ -69,20 +69,20 @@ impl TieredStorage {
     /// # Errors
     /// The store, the controller or the internal topic is not available.
     pub async fn delete_orphans(&self, log: StateLog, known: &MetadataImage) -> Result<(), TaskError> {
-        let mut gone = self.state.partitions(log);
-        gone.retain(|it| known.topics.by_id(&it.topic_id).is_none());
-        if gone.is_empty() || !self.ownership.allows_writes(self.monotonic()) {
+        let mut orphans = self.state.partitions(log);
+        orphans.retain(|id| known.topics.by_id(&id.topic_id).is_none());
+        if orphans.is_empty() || !self.ownership.allows_writes(self.monotonic()) {
             return Ok(());
         }
 
         // These topics existed before this read. Otherwise a new topic could look like a deleted one.
         let image = self.environment.fresh_image().await?;
-        gone.retain(|it| {
-            image.topics.by_id(&it.topic_id).is_none() || !is_enforced(Invariant::ConfirmTopicDeletion)
+        orphans.retain(|id| {
+            image.topics.by_id(&id.topic_id).is_none() || !is_enforced(Invariant::ConfirmTopicDeletion)
         });
 
         let now = self.checked_now();
-        for partition in gone {
+        for partition in orphans {
             let remote = self.state.remote_log(log, partition).unwrap_or_default();
             let due: Vec<_> = plan::deletable(&remote, now).cloned().collect();
             for batch in due.chunks(BATCH) {
@@ -98,10 +98,10 @@ impl TieredStorage {
         for partition in self.state.partitions(log) {
             let is_gone = image.topics.by_id(&partition.topic_id).is_none();
             let remote = self.state.remote_log(log, partition).unwrap_or_default();
-            let due = remote
-                .all()
-                .filter(|it| it.was_finished && (is_gone || it.state == SegmentState::DeleteStarted));
-            bytes += due.map(|it| it.size).sum::<u64>();
+            let due = remote.all().filter(|segment| {
+                segment.was_finished && (is_gone || segment.state == SegmentState::DeleteStarted)
+            });
+            bytes += due.map(|segment| segment.size).sum::<u64>();
         }
         bytes
     }
@@ -113,7 +113,8 @@ impl TieredStorage {
             return Err(TaskError::Unavailable("the claim on the object store's prefix has expired".into()));
         }
 
-        let except = |state| segments.iter().filter(|it| it.state != state).cloned().collect::<Vec<_>>();
+        let except =
+            |state| segments.iter().filter(|segment| segment.state != state).cloned().collect::<Vec<_>>();
         let new = except(SegmentState::DeleteStarted);
         let last = except(SegmentState::CopyStarted);
         self.set_state(&new, SegmentState::DeleteStarted).await?;

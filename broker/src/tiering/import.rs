@@ -44,7 +44,7 @@ impl TieredStorage {
 impl ImportTarget for TieredPartition {
     fn missing_history(&self) -> Option<Range<Offset>> {
         let restored = self.partition.offsets_in_backup();
-        let remote = self.remote_log().filter(|it| !self.may_be_deleted(it))?;
+        let remote = self.remote_log().filter(|log| !self.may_be_deleted(log))?;
         (self.partition.is_tiered() == Some(true)).then(|| restored.start..remote.covered_from(restored.end))
     }
 
@@ -83,7 +83,9 @@ impl TieredPartition {
         indexes: SegmentIndexes,
     ) -> Result<bool, TaskError> {
         export.generation = self.partition.lineage()?.generation;
-        let is_next = self.missing_history().is_some_and(|it| !it.is_empty() && it.end == export.offsets.end);
+        let is_next = self
+            .missing_history()
+            .is_some_and(|missing| !missing.is_empty() && missing.end == export.offsets.end);
         if !is_next
             || self.partition.check_leader(epoch.0).is_err()
             || !self.storage.is_ready_for_imports()?

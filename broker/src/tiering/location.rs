@@ -37,7 +37,8 @@ impl TieredStorage {
         let image = self.environment.fresh_image().await?;
         let mut own = Vec::new();
         for topic in image.topics.iter() {
-            let hosted = topic.partitions.iter().filter(|(_, it)| it.replicas.contains(&self.node_id()));
+            let hosted =
+                topic.partitions.iter().filter(|(_, state)| state.replicas.contains(&self.node_id()));
             if self.partitions.log_config(&image, &topic.name).tiering.is_some() {
                 own.extend(hosted.map(|(&partition, _)| PartitionId { topic_id: topic.id, partition }));
             }
@@ -47,7 +48,8 @@ impl TieredStorage {
         // One offline metadata partition must not stop the uploads of all others.
         join_all(logs.into_iter().map(|log| self.load(log))).await;
 
-        let newest = own.into_iter().filter_map(|id| self.last_segment(id)).max_by_key(|it| it.changed);
+        let newest =
+            own.into_iter().filter_map(|id| self.last_segment(id)).max_by_key(|segment| segment.changed);
         let Some(newest) = newest else { return Ok(()) };
         self.look_for(&newest).await
     }
@@ -68,7 +70,7 @@ impl TieredStorage {
         self.environment.catch_up(log).await?;
         let remote = self.state.remote_log(log, segment.partition).unwrap_or_default();
         Err(match remote.get(segment.id) {
-            Some(it) if it.state == SegmentState::CopyFinished => TaskError::WrongLocation(missing),
+            Some(current) if current.state == SegmentState::CopyFinished => TaskError::WrongLocation(missing),
             _ => TaskError::Unavailable("a remote segment expired during the check of the store".into()),
         })
     }

@@ -103,7 +103,7 @@ impl Ownership {
     /// [`Self::allows_writes`].
     pub(super) fn deletion_time(&self, now: TimestampMs) -> TimestampMs {
         let store_time = self.status.lock().store_time;
-        store_time.map_or(now, |it| now.min(TimestampMs(it.0.saturating_add(MAX_CLAIM_AGE_MS))))
+        store_time.map_or(now, |time| now.min(TimestampMs(time.0.saturating_add(MAX_CLAIM_AGE_MS))))
     }
 
     fn check_clock(&self, now: TimestampMs) {
@@ -148,8 +148,11 @@ impl Ownership {
         let mut after: Option<String> = None;
         loop {
             let page = self.store.list_page(&self.directory, after.as_deref(), PAGE).await?;
-            claims
-                .extend(page.objects.iter().filter_map(|it| Some((self.sequence(&it.key)?, it.modified_ms))));
+            claims.extend(
+                page.objects
+                    .iter()
+                    .filter_map(|object| Some((self.sequence(&object.key)?, object.modified_ms))),
+            );
             after = page.next;
             if after.is_none() {
                 break;
@@ -165,11 +168,12 @@ impl Ownership {
     }
 
     fn sequence(&self, key: &str) -> Option<u64> {
-        key.strip_prefix(&self.directory)?.parse().ok().filter(|it| self.key(*it) == key)
+        key.strip_prefix(&self.directory)?.parse().ok().filter(|sequence| self.key(*sequence) == key)
     }
 
     async fn delete_old(&self, claims: &[u64]) -> Result<(), TaskError> {
-        let old: Vec<_> = claims.iter().rev().skip(KEPT).take(PAGE).map(|it| self.key(*it)).collect();
+        let old: Vec<_> =
+            claims.iter().rev().skip(KEPT).take(PAGE).map(|sequence| self.key(*sequence)).collect();
         if !old.is_empty() {
             self.store.delete(&old).await?;
         }
@@ -211,7 +215,7 @@ impl TieredStorage {
         let before = permissions();
         self.ownership.status.lock().record(&checked, began);
         if permissions() != before {
-            self.hosted().iter().for_each(|it| it.wake());
+            self.hosted().iter().for_each(|tiered| tiered.wake());
         }
         checked
     }
@@ -250,7 +254,7 @@ impl TieredStorage {
     }
 
     fn takes_over(&self, sequence: u64) -> bool {
-        self.config().takeover.as_ref().is_some_and(|it| it.trim().parse() == Ok(sequence))
+        self.config().takeover.as_ref().is_some_and(|value| value.trim().parse() == Ok(sequence))
     }
 
     /// Lists the claims, and fails if the newest is another cluster's.
@@ -279,7 +283,8 @@ impl TieredStorage {
 
     async fn write_claim(&self, cluster_id: &str, sequence: u64) -> Result<(), TaskError> {
         let ownership = &self.ownership;
-        let prepared = ownership.status.lock().prepared.filter(|(of, _)| *of == sequence);
+        let prepared =
+            ownership.status.lock().prepared.filter(|(prepared_sequence, _)| *prepared_sequence == sequence);
         let nonce = prepared.map_or_else(|| self.environment.new_id(), |(_, nonce)| Ok(nonce))?;
         if !self.state.has_claim(nonce) {
             self.publish(StateLog::Claims, vec![nonce.to_string().into()]).await?;

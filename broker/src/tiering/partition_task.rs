@@ -132,7 +132,7 @@ impl TieredPartition {
         let now = self.storage.monotonic();
         let mut disabled = self.disabled.lock();
         if is_tiered != Some(true) {
-            *disabled = remote.finished().next_back().map(|it| (it.id, now));
+            *disabled = remote.finished().next_back().map(|segment| (segment.id, now));
         }
         disabled.is_some_and(|(id, at)| now.since(at) < REENABLE_GRACE_MS && remote.get(id).is_some())
     }
@@ -141,7 +141,7 @@ impl TieredPartition {
         let lineage = self.partition.lineage()?;
         let remote = self.remote_log();
         let trusted =
-            remote.as_ref().filter(|it| !self.may_be_deleted(it) && self.storage.ownership.is_confirmed());
+            remote.as_ref().filter(|log| !self.may_be_deleted(log) && self.storage.ownership.is_confirmed());
         let is_leader = self.partition.leadership().here;
         let uploaded_end = match trusted {
             Some(remote) if is_leader => remote.uploaded_end(&lineage),
@@ -149,7 +149,7 @@ impl TieredPartition {
             None => Offset::ZERO,
         };
         let uploaded_end = if is_enforced(Invariant::AwaitUpload) { uploaded_end } else { lineage.end };
-        let missing = remote.as_ref().map(|it| it.missing_epochs(&lineage)).unwrap_or_default();
+        let missing = remote.as_ref().map(|log| log.missing_epochs(&lineage)).unwrap_or_default();
         self.partition.apply_remote_state(lineage.generation, &missing, uploaded_end);
         if !missing.is_empty() {
             self.wake();
@@ -173,7 +173,10 @@ impl TieredPartition {
         deletable_end: Offset,
     ) -> Result<u64, PartitionError> {
         let newest_end = remote.map_or(lineage.end, |remote| {
-            remote.finished().rfind(|it| lineage.contains(it)).map_or(Offset::ZERO, |it| it.offsets.end)
+            remote
+                .finished()
+                .rfind(|segment| lineage.contains(segment))
+                .map_or(Offset::ZERO, |segment| segment.offsets.end)
         });
         self.partition.bytes_awaiting_upload(deletable_end..newest_end)
     }
@@ -204,7 +207,7 @@ impl RemoteTier for TieredPartition {
     }
 
     fn max_timestamp(&self) -> Option<TimestampMs> {
-        self.reader().ok().map(|it| it.max_timestamp())
+        self.reader().ok().map(|reader| reader.max_timestamp())
     }
 
     fn remote_log(&self) -> Option<Arc<RemoteLog>> {

@@ -142,7 +142,7 @@ impl PendingReads {
             _ if *until > now => true,
             ReadState::Ready(_) | ReadState::Gap(_) => until.plus(KEEP_IDLE_MS) > now,
             ReadState::Delivered(downloaded) => {
-                drop(downloaded.upgrade().and_then(|it| it.memory.lock().take()));
+                drop(downloaded.upgrade().and_then(|download| download.memory.lock().take()));
                 false
             }
             ReadState::Running(_) | ReadState::Failed(_) => false,
@@ -397,7 +397,7 @@ impl TieredPartition {
         let mut lineage = self.partition.lineage()?;
         lineage.start = lineage.start.max(backup_end);
 
-        let remote = self.remote_log().filter(|it| it.missing_epochs(&lineage).is_empty());
+        let remote = self.remote_log().filter(|log| log.missing_epochs(&lineage).is_empty());
         Ok(RemoteReader {
             store: &self.storage.segments,
             remote: remote.ok_or(PartitionError::RemoteNotReady)?,
@@ -406,7 +406,7 @@ impl TieredPartition {
     }
 
     fn report(&self, error: TaskError) -> PartitionError {
-        let told = match &error {
+        let client_error = match &error {
             TaskError::Partition(error) => return error.clone(),
             TaskError::Remote(TieringError::Expired(offset)) => {
                 return PartitionError::OffsetOutOfRange(*offset);
@@ -419,6 +419,6 @@ impl TieredPartition {
         if count.is_power_of_two() || count.is_multiple_of(64) {
             error!(partition = %self.partition.name(), %error, count, "failed to read from tiered storage");
         }
-        told
+        client_error
     }
 }

@@ -143,18 +143,18 @@ impl Driver {
         let mut consumers = BTreeMap::<_, JoinHandle<_>>::new();
         let mut loaders = BTreeMap::new();
         for tick in 0_u64.. {
-            storage.attach_new().into_iter().for_each(|it| drop(self.spawn(self.clone().drive(it))));
+            storage.attach_new().into_iter().for_each(|tiered| drop(self.spawn(self.clone().drive(tiered))));
 
             let led = (0..storage.config().metadata_partitions)
                 .map(StateLog::Metadata)
-                .filter(|it| self.leads(*it));
+                .filter(|log| self.leads(*log));
             led.for_each(|log| storage.state.subscribe(log));
             for (log, _) in storage.state.positions() {
                 loaders.entry(log).or_insert_with(|| self.spawn(self.clone().maintain(log)));
             }
 
             consumers.retain(|_, task| !task.is_finished());
-            for (leader, _) in self.cluster.assignments().iter().map(|it| it.leader) {
+            for (leader, _) in self.cluster.assignments().iter().map(|assignment| assignment.leader) {
                 consumers.entry(leader).or_insert_with(|| self.spawn(self.clone().consume(leader)));
             }
 
@@ -180,7 +180,7 @@ impl Driver {
 
     fn leads(&self, log: StateLog) -> bool {
         locate(&self.cluster.links.controller.image(), log)
-            .is_ok_and(|(_, (it, _))| it == self.storage.node_id())
+            .is_ok_and(|(_, (leader, _))| leader == self.storage.node_id())
     }
 
     fn interval(&self) -> Duration {
@@ -235,7 +235,7 @@ impl Driver {
         let mut retry = Retry::up_to(SECOND);
         loop {
             let mut assignments = self.cluster.assignments();
-            assignments.retain(|it| it.leader.0 == leader);
+            assignments.retain(|assignment| assignment.leader.0 == leader);
             if assignments.is_empty() {
                 return;
             }
@@ -291,9 +291,9 @@ impl Retry {
         };
 
         let failing = self.failing_since.get_or_insert_with(Instant::now).elapsed();
-        let may_pass =
+        let is_transient =
             matches!(error, TaskError::Unavailable(_) | TaskError::Partition(_) | TaskError::Follow(_));
-        if (may_pass && failing < QUIET) || self.logged.is_some_and(|at| at.elapsed() < 60 * SECOND) {
+        if (is_transient && failing < QUIET) || self.logged.is_some_and(|at| at.elapsed() < 60 * SECOND) {
             debug!(%subject, %error, "a tiered storage task failed; retrying");
         } else {
             self.logged = Some(Instant::now());

@@ -107,7 +107,8 @@ impl TieredStorage {
         let mut hosted = self.hosted.lock();
         let mut siblings =
             hosted.range(PartitionId { partition: 0, ..id }..=PartitionId { partition: i32::MAX, ..id });
-        let counters = siblings.find_map(|(_, it)| Some(it.upgrade()?.counters.clone())).unwrap_or_default();
+        let counters =
+            siblings.find_map(|(_, sibling)| Some(sibling.upgrade()?.counters.clone())).unwrap_or_default();
 
         let tiered = Arc::new(TieredPartition::new(Arc::clone(self), partition, id, counters));
         tiered.partition.attach_tier(Arc::downgrade(&tiered) as _).then(|| {
@@ -120,12 +121,12 @@ impl TieredStorage {
     /// The tiered part of a replica, once it is attached.
     pub fn replica(&self, partition: &Arc<Partition>) -> Option<Arc<TieredPartition>> {
         let id = PartitionId { topic_id: partition.topic_id(), partition: partition.name().partition };
-        self.hosted.lock().get(&id)?.upgrade().filter(|it| Arc::ptr_eq(&it.partition, partition))
+        self.hosted.lock().get(&id)?.upgrade().filter(|tiered| Arc::ptr_eq(&tiered.partition, partition))
     }
 
     pub(super) fn hosted(&self) -> Vec<Arc<TieredPartition>> {
         let mut hosted = self.hosted.lock();
-        hosted.retain(|_, it| it.strong_count() > 0);
+        hosted.retain(|_, tiered| tiered.strong_count() > 0);
         hosted.values().filter_map(Weak::upgrade).collect()
     }
 
@@ -154,7 +155,7 @@ impl TieredStorage {
         }
         report.warning = self.blocked_follower();
 
-        for stats in self.topic_stats().values().flat_map(|it| it.partitions.values()) {
+        for stats in self.topic_stats().values().flat_map(|topic| topic.partitions.values()) {
             report.copy_lag_segments += stats.copy_lag.0;
             report.copy_lag_bytes += stats.copy_lag.1;
             report.remote_bytes += stats.remote.1;
@@ -162,7 +163,10 @@ impl TieredStorage {
         // The operator removes a store only once nothing is left to delete.
         for log in (0..self.config().metadata_partitions).map(StateLog::Metadata) {
             let name = log.name();
-            if image.partition(&name.topic, name.partition).is_some_and(|it| it.leader == self.node_id()) {
+            if image
+                .partition(&name.topic, name.partition)
+                .is_some_and(|state| state.leader == self.node_id())
+            {
                 report.remote_bytes += self.undeleted_bytes(log, image);
             }
         }
@@ -183,7 +187,7 @@ impl TieredStorage {
         let applied = self.state.apply(log, from, records, &mut changed);
         if self.state.is_loaded(log) {
             let hosted = self.hosted.lock();
-            changed.iter().filter_map(|id| hosted.get(id)?.upgrade()).for_each(|it| it.wake());
+            changed.iter().filter_map(|id| hosted.get(id)?.upgrade()).for_each(|tiered| tiered.wake());
         }
         applied
     }
@@ -201,7 +205,7 @@ impl TieredStorage {
         self.environment.catch_up(log).await?;
         self.state.set_loaded(log);
 
-        for tiered in self.hosted().iter().filter(|it| self.log_of(it.id) == log) {
+        for tiered in self.hosted().iter().filter(|tiered| self.log_of(tiered.id) == log) {
             tiered.wake();
             tiered.partition.wake_consumers();
         }
@@ -245,7 +249,7 @@ impl TieredStorage {
         let node_id = self.node_id();
         let now = self.checked_now();
         let values: Result<_, _> =
-            segments.iter().map(|it| metadata::encode_change(it, state, node_id, now)).collect();
+            segments.iter().map(|segment| metadata::encode_change(segment, state, node_id, now)).collect();
         self.publish(self.log_of(first.partition), values?).await
     }
 

@@ -68,12 +68,12 @@ impl StateView {
 
     /// The subscriptions, and how far each is consumed.
     pub fn positions(&self) -> Vec<(StateLog, Position)> {
-        self.logs.lock().iter().map(|(log, it)| (*log, it.position)).collect()
+        self.logs.lock().iter().map(|(log, consumed)| (*log, consumed.position)).collect()
     }
 
     /// Forgets what was consumed, unless the position is no longer `from`.
     pub(super) fn reset(&self, log: StateLog, from: Position, position: Position) {
-        if let Some(consumed) = self.logs.lock().get_mut(&log).filter(|it| it.position == from) {
+        if let Some(consumed) = self.logs.lock().get_mut(&log).filter(|consumed| consumed.position == from) {
             *consumed = Consumed { position, ..Consumed::default() };
         }
         self.advanced.send_replace(());
@@ -82,7 +82,7 @@ impl StateView {
     /// Waits until everything below this position is consumed.
     pub async fn reached(&self, log: StateLog, (topic_id, offset): Position) {
         let mut advanced = self.advanced.subscribe();
-        let is_there = |it: &Consumed| it.position.0 == topic_id && it.position.1 >= offset;
+        let is_there = |consumed: &Consumed| consumed.position.0 == topic_id && consumed.position.1 >= offset;
         while !self.logs.lock().get(&log).is_some_and(is_there) && advanced.changed().await.is_ok() {}
     }
 
@@ -91,13 +91,13 @@ impl StateView {
     }
 
     pub(super) fn is_loaded(&self, log: StateLog) -> bool {
-        self.logs.lock().get(&log).is_some_and(|it| it.is_loaded)
+        self.logs.lock().get(&log).is_some_and(|consumed| consumed.is_loaded)
     }
 
     /// A partition's remote segments, once `log` is loaded.
     pub(super) fn remote_log(&self, log: StateLog, partition: PartitionId) -> Option<Arc<RemoteLog>> {
         let logs = self.logs.lock();
-        let consumed = logs.get(&log).filter(|it| it.is_loaded)?;
+        let consumed = logs.get(&log).filter(|consumed| consumed.is_loaded)?;
         let mut remote = consumed.remote.get(&partition).cloned().unwrap_or_default();
         if consumed.is_partial {
             Arc::make_mut(&mut remote).is_partial = true;
@@ -107,14 +107,14 @@ impl StateView {
 
     /// The partitions that have remote segments.
     pub(super) fn partitions(&self, log: StateLog) -> Vec<PartitionId> {
-        self.logs.lock().get(&log).iter().flat_map(|it| it.remote.keys().copied()).collect()
+        self.logs.lock().get(&log).iter().flat_map(|consumed| consumed.remote.keys().copied()).collect()
     }
 
     pub(super) fn has_claim(&self, nonce: Uuid) -> bool {
         self.logs
             .lock()
             .get(&StateLog::Claims)
-            .is_some_and(|it| it.claims.iter().rev().any(|it| *it == nonce))
+            .is_some_and(|consumed| consumed.claims.iter().rev().any(|claim| *claim == nonce))
     }
 
     /// Applies the batches that were fetched at `from`. Adds the partitions that they are about to `changed`.
@@ -132,7 +132,9 @@ impl StateView {
             })?;
 
             let mut logs = self.logs.lock();
-            let Some(consumed) = logs.get_mut(&log).filter(|it| it.position == from) else { break };
+            let Some(consumed) = logs.get_mut(&log).filter(|consumed| consumed.position == from) else {
+                break;
+            };
             changed.extend(values.into_iter().filter_map(|value| consumed.apply(log, value)));
             from.1 = Offset(batch.header.next_offset());
             consumed.position = from;
@@ -170,7 +172,7 @@ impl Consumed {
 fn values(batch: &Batch) -> Result<Vec<Bytes>, Box<dyn std::error::Error>> {
     batch.verify_crc()?;
     let body = decompress_bounded(batch.header.compression()?, &batch.body(), MAX_BATCH)?;
-    let values =
-        RecordIter::new(&batch.header, body).filter_map(|record| record.map(|it| it.value).transpose());
+    let values = RecordIter::new(&batch.header, body)
+        .filter_map(|record| record.map(|record| record.value).transpose());
     Ok(values.collect::<Result<_, _>>()?)
 }

@@ -31,7 +31,7 @@ impl ClusterEnvironment {
     /// Creates the topics that are missing. Returns whether both are in this broker's metadata.
     pub(super) async fn ensure_topics(&self, config: &RemoteStorageConfig) -> Result<bool, TaskError> {
         let image = self.links.controller.image();
-        if let Some(count) = image.topics.by_name(metadata::TOPIC).map(|it| it.partitions.len())
+        if let Some(count) = image.topics.by_name(metadata::TOPIC).map(|topic| topic.partitions.len())
             && i32::try_from(count) != Ok(config.metadata_partitions)
         {
             return Err(TaskError::Unavailable(format!(
@@ -43,7 +43,7 @@ impl ClusterEnvironment {
         }
 
         let topics: Vec<_> =
-            topics(config).into_iter().filter(|it| image.topics.by_name(&it.name).is_none()).collect();
+            topics(config).into_iter().filter(|topic| image.topics.by_name(&topic.name).is_none()).collect();
         if topics.is_empty() {
             return Ok(true);
         }
@@ -51,7 +51,7 @@ impl ClusterEnvironment {
         let request = CreateTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() };
         let response = self.links.channel.clone().call(move |_| request).await;
         let rows = response.map_err(|error| TaskError::Unavailable(error.to_string()))?.topics;
-        match rows.iter().find(|it| ![0, ErrorCode::TopicAlreadyExists.code()].contains(&it.error_code)) {
+        match rows.iter().find(|row| ![0, ErrorCode::TopicAlreadyExists.code()].contains(&row.error_code)) {
             None => Ok(false),
             Some(row) => Err(TaskError::Unavailable(format!(
                 "cannot create {}: {}. It needs {} running brokers \
@@ -93,8 +93,8 @@ impl ClusterEnvironment {
         for assignment in assignments {
             let topic_id = assignment.position.0;
             let index = assignment.log.name().partition;
-            let topics = response.responses.iter().filter(|it| it.topic_id == topic_id);
-            let row = topics.flat_map(|it| &it.partitions).find(|it| it.partition_index == index);
+            let topics = response.responses.iter().filter(|topic| topic.topic_id == topic_id);
+            let row = topics.flat_map(|topic| &topic.partitions).find(|row| row.partition_index == index);
             result = result.and(self.apply(storage, assignment, row).await);
         }
         result
@@ -107,13 +107,13 @@ impl ClusterEnvironment {
         row: Option<&PartitionData>,
     ) -> Result<(), TaskError> {
         let Assignment { log, position, leader } = *assignment;
-        if row.is_some_and(|it| it.error_code == ErrorCode::OffsetOutOfRange.code()) {
+        if row.is_some_and(|row| row.error_code == ErrorCode::OffsetOutOfRange.code()) {
             let start = self.offset(leader, log.name(), EARLIEST).await?;
             self.state.reset(log, position, (position.0, start));
             return Ok(());
         }
 
-        match checked(&log.name(), leader.0, row.map(|it| (it.error_code, &it.records)))? {
+        match checked(&log.name(), leader.0, row.map(|row| (row.error_code, &row.records)))? {
             Some(Records::Bytes(records)) => storage.consume(log, position, records),
             _ => Ok(()),
         }
@@ -121,10 +121,10 @@ impl ClusterEnvironment {
 }
 
 fn fetch_request(assignments: &[Assignment]) -> FetchRequest {
-    let partition = |it: &Assignment| FetchPartition {
-        partition: it.log.name().partition,
-        current_leader_epoch: it.leader.1,
-        fetch_offset: it.position.1.0,
+    let partition = |assignment: &Assignment| FetchPartition {
+        partition: assignment.log.name().partition,
+        current_leader_epoch: assignment.leader.1,
+        fetch_offset: assignment.position.1.0,
         partition_max_bytes: MAX_BYTES,
         ..Default::default()
     };

@@ -29,7 +29,7 @@ pub(super) struct TopicCounters(Arc<[AtomicU64; TieringCounter::BootstrapErrors 
 impl TopicCounters {
     /// Returns the new count.
     pub(super) fn add(&self, counter: TieringCounter, amount: u64) -> u64 {
-        self.0.get(counter as usize).map_or(0, |it| it.fetch_add(amount, Ordering::Relaxed) + amount)
+        self.0.get(counter as usize).map_or(0, |value| value.fetch_add(amount, Ordering::Relaxed) + amount)
     }
 
     /// Counts an error if `result` is one.
@@ -59,15 +59,15 @@ impl LeaderStats {
         let percent = |size: u64, limit: i64| size.saturating_mul(100).checked_div(limit.try_into().ok()?);
         let add = |(count, bytes), size| (count + 1, bytes + size);
         Self {
-            copy_lag: view.backlog().iter().map(|it| it.size).fold((0, 0), add),
-            delete_lag: view.deletions().map(|it| it.size).fold((0, 0), add),
+            copy_lag: view.backlog().iter().map(|segment| segment.size).fold((0, 0), add),
+            delete_lag: view.deletions().map(|segment| segment.size).fold((0, 0), add),
             retention_percent: percent(view.total_size(), view.config.retention_bytes).unwrap_or(0),
             local_retention_percent: view
                 .config
                 .tiering
-                .and_then(|it| percent(local_size, it.local_retention_bytes))
+                .and_then(|tiering| percent(local_size, tiering.local_retention_bytes))
                 .unwrap_or(0),
-            remote: view.remote.finished().map(|it| it.size).fold((0, 0), add),
+            remote: view.remote.finished().map(|segment| segment.size).fold((0, 0), add),
         }
     }
 }

@@ -27,7 +27,7 @@ impl TieredPartition {
             return Ok(NextStep::Soon);
         }
 
-        let size = view.backlog().first().map_or(0, |it| it.size);
+        let size = view.backlog().first().map_or(0, |segment| segment.size);
         storage.copy_quota.record(usize::try_from(size).unwrap_or(usize::MAX), now);
         let exported = self.export(view.leader_epoch, base).await;
         let Some((export, indexes)) = self.counters.check(TieringCounter::CopyErrors, exported)? else {
@@ -54,7 +54,7 @@ impl TieredPartition {
         let export = move || {
             let export = match partition.export_segment(epoch, base, now) {
                 Err(PartitionError::NotLeader | PartitionError::FencedLeaderEpoch(_)) => None,
-                export => export?.filter(|it| it.offsets.end > partition.log_start_offset()),
+                export => export?.filter(|export| export.offsets.end > partition.log_start_offset()),
             };
             let Some(mut export) = export else { return Ok(None) };
             export.allows_gap |= allows_gaps;
@@ -117,6 +117,6 @@ impl TieredPartition {
         self.partition.check_leader(epoch.0).is_ok()
             && lineage.generation == generation
             && adds_offsets
-            && remote.get(segment.id).is_some_and(|it| it.state == SegmentState::CopyStarted)
+            && remote.get(segment.id).is_some_and(|current| current.state == SegmentState::CopyStarted)
     }
 }

@@ -60,9 +60,11 @@ fn topic_entry(image: &MetadataImage, topic: &TopicImage) -> TopicEntry {
 
 fn is_backed_up(record: &MetadataRecord) -> bool {
     match record {
-        MetadataRecord::Config(it) => match it.resource_type {
+        MetadataRecord::Config(config) => match config.resource_type {
             // A takeover is consent for one cluster only.
-            resource_type::BROKER => it.resource_name.is_empty() && &*it.name != "ottla.remote.takeover",
+            resource_type::BROKER => {
+                config.resource_name.is_empty() && &*config.name != "ottla.remote.takeover"
+            }
             other => [resource_type::GROUP, resource_type::CLIENT_METRICS].contains(&other),
         },
         MetadataRecord::AccessControlEntry(_)

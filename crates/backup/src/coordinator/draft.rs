@@ -74,7 +74,7 @@ impl PointDraft<'_> {
     }
 
     fn change(&mut self, key: PartitionKey, change: PartitionChange) -> Result<(), BackupError> {
-        if !matches!(&change, PartitionChange::Extents(it) if it.is_empty()) {
+        if !matches!(&change, PartitionChange::Extents(extents) if extents.is_empty()) {
             self.catalog.change_partition(key, &change)?;
             self.point.partitions.push((key, change));
         }
@@ -304,8 +304,8 @@ impl PointDraft<'_> {
         }
         if self.catalog.partitions.get(&key).is_some_and(|stored| stored.offsets().end < sample.end) {
             // Other partitions can use up the request's limits before this one starts.
-            let is_deferred =
-                error.is_none() && matches!(&task.work, UploadWork::Tail(it) if it.from.offsets.end < it.end);
+            let is_deferred = error.is_none()
+                && matches!(&task.work, UploadWork::Tail(range) if range.from.offsets.end < range.end);
             self.has_backlog |= has_progress || is_deferred;
             if let Some(error) = error {
                 self.note_problem(key, &format_args!("broker {broker} failed to upload it: {error}"));

@@ -31,8 +31,8 @@ pub(super) fn clients(
     let credentials = match s3.credentials.clone() {
         S3Credentials::Keys { id, secret, token } => provider((id, secret, token), load_keys),
         S3Credentials::PropertiesFile(file) => provider(file, load_properties),
-        S3Credentials::Identity(it) => match it.aws(&s3.region, process_environment) {
-            Err(error) if it.is_injected() => missing(&error),
+        S3Credentials::Identity(workload) => match workload.aws(&s3.region, process_environment) {
+            Err(error) if workload.is_injected() => missing(&error),
             settings => identity(builder.clone(), settings?, &http)?,
         },
     };

@@ -179,7 +179,8 @@ impl Root {
         for _ in 0..STAGING_ATTEMPTS {
             let path = self.0.join(staging).join(format!("{name}.{:016x}", fastrand::u64(..)));
             match self.create_directories(staging).and_then(|()| File::create_new(&path)) {
-                Err(it) if matches!(it.kind(), ErrorKind::NotFound | ErrorKind::StaleNetworkFileHandle) => {}
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::StaleNetworkFileHandle) => {}
                 outcome => return outcome.map(|file| (path, file)),
             }
         }

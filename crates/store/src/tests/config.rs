@@ -41,7 +41,9 @@ fn aivens_classes_and_tuning_are_accepted() {
 fn ignored_properties_are_named_in_warnings() {
     for key in ["compression.enabled", "upload.rate.limit.bytes.per.second", "storage.root", "key.prefx"] {
         let warnings = parse(&[S3, S3_KEYS, REGION, &format!("{key}=true")]).unwrap().warnings;
-        assert!(matches!(&warnings[..], [it] if it.starts_with(&format!("rsm.config.{key} is ignored"))));
+        assert!(
+            matches!(&warnings[..], [warning] if warning.starts_with(&format!("rsm.config.{key} is ignored")))
+        );
     }
 }
 

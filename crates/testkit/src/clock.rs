@@ -1,30 +1,31 @@
-//! What a node's clocks say.
+//! The simulated clocks of a node.
 
-/// The wall clock when a world begins, in ms since 1970.
+/// The wall clock time at the start of a simulation, in ms since the Unix epoch.
 const BEGINNING_MS: i64 = 1_700_000_000_000;
 
-/// The clocks of one node: each runs a little wrong, and the wall clock may be set.
+/// The clocks of one node. Both drift, and the wall clock can also jump.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NodeClock {
-    /// Too fast, in ms a second; negative is too slow.
+    /// The drift in ms per second. A negative value makes the clocks slow.
     pub drift: i64,
-    /// How far the wall clock is off, in ms.
+    /// The offset of the wall clock, in ms.
     pub wall_off: i64,
 }
 
 impl NodeClock {
-    /// A clock that never goes back, at `now` of the world; both in ms.
+    /// The node's monotonic time at simulation time `now`, both in ms.
     #[must_use]
     pub fn monotonic(&self, now: i64) -> i64 {
         now + now * self.drift / 1000
     }
 
-    /// When this clock says `then`, or a little later, in the world's ms.
+    /// Converts the node's monotonic time to simulation time, rounding up.
     #[must_use]
     pub fn when(&self, then: i64) -> i64 {
         if then >= i64::MAX / 2000 {
             return i64::MAX;
         }
+
         let mut at = then * 1000 / (1000 + self.drift);
         while self.monotonic(at) < then {
             at += 1;
@@ -32,7 +33,7 @@ impl NodeClock {
         at
     }
 
-    /// ms since 1970, as the node believes, at `now` of the world.
+    /// The node's wall clock time at simulation time `now`, in ms since the Unix epoch.
     #[must_use]
     pub fn wall(&self, now: i64) -> i64 {
         BEGINNING_MS + self.monotonic(now) + self.wall_off

@@ -1,6 +1,6 @@
-//! Counts what happens in a run. So a test notices when something that it should cover never happens.
+//! Event counters, with which a test checks that it covered the events it is meant to cover.
 
-/// Makes a struct of counts, all `u64`, that are summed up and told by their names.
+/// Defines a struct of `u64` counters that can be summed and listed by name.
 #[macro_export]
 macro_rules! counters {
     ($(#[$doc:meta])* $vis:vis struct $name:ident { $($field:ident),* $(,)? }) => {
@@ -9,12 +9,12 @@ macro_rules! counters {
         $vis struct $name { $($vis $field: u64),* }
 
         impl $name {
-            /// Adds what happened elsewhere.
+            /// Adds the counts of `other`.
             $vis fn add(&mut self, other: &Self) {
                 $(self.$field += other.$field;)*
             }
 
-            /// All of them, with their names.
+            /// The name and value of each counter.
             $vis fn values(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($field), self.$field)),*]
             }
@@ -25,7 +25,7 @@ macro_rules! counters {
 #[cfg(test)]
 mod tests {
     counters! {
-        /// Two.
+        /// Example counters.
         struct Two { stops, starts }
     }
 

@@ -36,16 +36,18 @@ pub fn imports(crate_root: &Path, module: &str) -> io::Result<BTreeSet<String>> 
 fn cycle_among_children(parent: &Path, directory: &Path, prefix: &str) -> io::Result<Option<Vec<String>>> {
     let modules = declared(&std::fs::read_to_string(parent)?, directory);
     let names: BTreeSet<&str> = modules.iter().map(|(name, _)| name.as_str()).collect();
+
     let mut uses = BTreeMap::new();
     for (name, file) in &modules {
         let mut used = used_by(file, prefix, 1)?;
         used.retain(|other| other != name && names.contains(other.as_str()));
         uses.insert(name.clone(), used);
     }
+
     Ok(ring(uses))
 }
 
-/// Removes modules that use no other until none can be removed. What is left has a ring.
+/// Repeatedly removes modules without dependencies. If any modules remain, they contain a cycle.
 fn ring(mut uses: BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
     while let Some(lowest) = uses.iter().find(|(_, used)| used.is_empty()).map(|(name, _)| name.clone()) {
         uses.remove(&lowest);
@@ -53,6 +55,7 @@ fn ring(mut uses: BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
             used.remove(&lowest);
         });
     }
+
     let mut way = vec![uses.keys().next()?.clone()];
     loop {
         let next = uses.get(way.last()?)?.first()?.clone();
@@ -70,6 +73,7 @@ fn used_by(file: &Path, prefix: &str, depth: usize) -> io::Result<BTreeSet<Strin
     let code = without_comments_and_tests(&text);
     let absolute = code.replace(&"super::".repeat(depth), prefix);
     let mut used: BTreeSet<String> = absolute.split(prefix).skip(1).flat_map(first_names).collect();
+
     let below = match file.file_stem().and_then(|stem| stem.to_str()) {
         Some("mod") | None => file.with_file_name(""),
         Some(_) => file.with_extension(""),
@@ -80,7 +84,7 @@ fn used_by(file: &Path, prefix: &str, depth: usize) -> io::Result<BTreeSet<Strin
     Ok(used)
 }
 
-/// The modules with files of their own that a source declares, but for tests.
+/// The file modules that a source file declares, except test modules.
 fn declared(text: &str, directory: &Path) -> Vec<(String, PathBuf)> {
     let mut is_test = false;
     let mut found = Vec::new();
@@ -105,10 +109,12 @@ fn without_comments_and_tests(text: &str) -> String {
     code.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n")
 }
 
-/// The first names of a path, or of a group of paths: `a` of `a::b`, `a` and `c` of `{a::b, c::{d, e}}`.
+/// The first segment of a path, or of each path in a group: `a` for `a::b`, `a` and `c` for `{a::b, c::{d,
+/// e}}`.
 fn first_names(path: &str) -> Vec<String> {
     let name = |path: &str| path.chars().take_while(|it| it.is_alphanumeric() || *it == '_').collect();
     let Some(group) = path.strip_prefix('{') else { return vec![name(path)] };
+
     let mut depth = 0_i32;
     let mut names = Vec::new();
     let mut is_next = true;
@@ -169,6 +175,7 @@ mod tests {
         let down =
             [LIB, ("a.rs", "use crate::{b::{X, Y}, c};"), ("b.rs", "fn f() { crate::c::g() }"), ("c.rs", "")];
         assert_eq!(of(&down), None);
+
         let back = ("c.rs", "mod deep;");
         let up = ("c/deep.rs", "use crate::{clock, a::Z};");
         assert_eq!(of(&[&down[..3], &[back, up]].concat()), Some(vec!["a".into(), "b".into(), "c".into()]));
@@ -182,6 +189,7 @@ mod tests {
             let root = write(&[parent, a, ("m/b/mod.rs", "mod deep;"), ("m/b/deep.rs", deep)]);
             cycle_within(root.path(), "m").unwrap()
         };
+
         assert_eq!(within("use super::a; use crate::a;"), None);
         for up in ["use super::super::a;", "use crate::m::a::Z;"] {
             assert_eq!(within(up), Some(vec!["a".into(), "b".into()]), "{up}");

@@ -1,8 +1,8 @@
-//! The pieces of simulated worlds, for tests alone: a disk in memory that loses what was not synced, a
-//! network that loses, delays, doubles and reorders, clocks that disagree, and seeds.
+//! Building blocks for deterministic simulation tests: an in-memory disk that loses unsynced writes, a
+//! network that drops, delays, duplicates and reorders packets, skewed clocks, and seed selection.
 //!
-//! A world is one thread, one [`Rng`], and the shipped code of whatever it is a world of. The same seed is
-//! the same world, on every machine: nothing here asks the system for time or chance.
+//! A simulation runs the production code on one thread with one [`Rng`]. A seed produces the same run on
+//! every machine, because the simulation uses neither the system's clock nor its randomness.
 
 mod clock;
 mod counters;

@@ -1,30 +1,30 @@
-//! A network: parcels on their way.
+//! A simulated network.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Rng;
 
-/// How bad a network is. Each is "one in so many"; 0 is never.
+/// Network fault rates and delays. A rate of `n` affects one packet in `n`, and 0 disables the fault.
 #[derive(Clone, Copy, Debug)]
 pub struct Weather {
-    /// Lost.
+    /// The rate of dropped packets.
     pub lost: usize,
-    /// Delivered twice.
+    /// The rate of duplicated packets.
     pub doubled: usize,
-    /// Up to [`Weather::slow_ms`] late.
+    /// The rate of packets with an extra delay.
     pub slow: usize,
-    /// In ms.
+    /// The maximum extra delay.
     pub slow_ms: usize,
-    /// What every parcel takes at most, in ms; at least 1.
+    /// The maximum normal latency. Must be at least 1.
     pub delay_ms: usize,
 }
 
 impl Weather {
-    /// Nothing goes wrong.
+    /// A network without faults.
     pub const FINE: Self = Self { lost: 0, doubled: 0, slow: 0, slow_ms: 0, delay_ms: 10 };
 }
 
-/// Parcels between nodes. They overtake each other.
+/// The packets in flight between nodes. They can be reordered.
 #[derive(Debug)]
 pub struct Network<P> {
     parcels: BTreeMap<(i64, u64), (i32, P)>,
@@ -41,18 +41,19 @@ impl<P> Default for Network<P> {
 }
 
 impl<P> Network<P> {
-    /// Sends a parcel at `now` (ms).
+    /// Sends a packet at time `now`, in ms.
     pub fn send(&mut self, rng: &mut Rng, weather: &Weather, now: i64, (from, to): (i32, i32), parcel: P) {
         if happens(rng, weather.lost) || self.is_cut(from, to) {
             self.lost += 1;
             return;
         }
+
         let slow = if happens(rng, weather.slow) { below(rng, weather.slow_ms) } else { 0 };
         let at = now + 1 + below(rng, weather.delay_ms) + slow;
         self.post(at, to, parcel);
     }
 
-    /// As [`Network::send`], and it may arrive twice.
+    /// Like [`Network::send`], but may duplicate the packet.
     pub fn send_maybe_twice(&mut self, rng: &mut Rng, weather: &Weather, now: i64, way: (i32, i32), parcel: P)
     where
         P: Clone,
@@ -64,47 +65,47 @@ impl<P> Network<P> {
         self.send(rng, weather, now, way, parcel);
     }
 
-    /// Arrives at `at` (ms), whatever the weather.
+    /// Schedules a packet to arrive at time `at`, bypassing all faults.
     pub fn post(&mut self, at: i64, to: i32, parcel: P) {
         self.sent += 1;
         self.parcels.insert((at, self.sent), (to, parcel));
     }
 
-    /// When the next parcel arrives; `i64::MAX` if there is none.
+    /// The arrival time of the next packet, or `i64::MAX` if there is none.
     #[must_use]
     pub fn next_at(&self) -> i64 {
         self.parcels.first_key_value().map_or(i64::MAX, |((at, _), _)| *at)
     }
 
-    /// The next parcel that has arrived by `now`, and for whom it is.
+    /// Removes the next packet that has arrived by `now`, and returns it with its destination.
     pub fn take(&mut self, now: i64) -> Option<(i32, P)> {
         let first = self.parcels.first_entry().filter(|entry| entry.key().0 <= now)?;
         Some(first.remove())
     }
 
-    /// Nothing gets from one to the other any more.
+    /// Drops all further packets from `from` to `to`.
     pub fn cut(&mut self, from: i32, to: i32) {
         self.cut.insert((from, to));
     }
 
-    /// Whether nothing gets through.
+    /// Whether the link from `from` to `to` is cut.
     #[must_use]
     pub fn is_cut(&self, from: i32, to: i32) -> bool {
         self.cut.contains(&(from, to))
     }
 
-    /// Whether anything is cut.
+    /// Whether any link is cut.
     #[must_use]
     pub fn has_cuts(&self) -> bool {
         !self.cut.is_empty()
     }
 
-    /// Everything gets through again.
+    /// Restores all links.
     pub fn heal(&mut self) {
         self.cut.clear();
     }
 
-    /// Parcels that were lost, and those that were doubled.
+    /// The numbers of dropped and duplicated packets.
     #[must_use]
     pub fn lost_and_doubled(&self) -> (u64, u64) {
         (self.lost, self.doubled)

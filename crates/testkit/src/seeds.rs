@@ -1,4 +1,4 @@
-//! Which worlds are tried: by environment variables, so that a failure can be replayed.
+//! Selects seeds through environment variables, so that a failure can be replayed.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -8,8 +8,8 @@ pub fn asked(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|value| value.parse().ok())
 }
 
-/// The seed of `<prefix>_SEED` alone, else `<prefix>_SEEDS` many, `usual` if that is not set, from `first`
-/// on.
+/// Returns only `<prefix>_SEED` if it is set. Otherwise returns `<prefix>_SEEDS` consecutive seeds, or
+/// `default_count` of them, starting at `first`.
 #[must_use]
 pub fn from_environment(prefix: &str, first: u64, usual: u64) -> Vec<u64> {
     match asked(&format!("{prefix}_SEED")) {
@@ -21,8 +21,8 @@ pub fn from_environment(prefix: &str, first: u64, usual: u64) -> Vec<u64> {
     }
 }
 
-/// A first seed that nobody has tried: `OTTLA_FRESH_SEED`, which is the commit's in CI so that a failure
-/// comes again, else by the time.
+/// A new starting seed: `OTTLA_FRESH_SEED`, or else the current time. CI derives the variable from the
+/// commit, so that a failure is reproducible.
 #[must_use]
 pub fn fresh() -> u64 {
     let by_time = || {
@@ -32,7 +32,7 @@ pub fn fresh() -> u64 {
     asked("OTTLA_FRESH_SEED").unwrap_or_else(by_time)
 }
 
-/// Tells the seed of a panic.
+/// Prints the variable name and the seed if it is dropped during a panic.
 #[derive(Debug)]
 pub struct Told(pub &'static str, pub u64);
 

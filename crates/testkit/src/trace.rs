@@ -1,7 +1,7 @@
-//! What happened, as a number and, if wanted, as text.
+//! Records the events of a run as a digest, and optionally prints them.
 
-/// A digest of all that was noted. Two runs of one seed have the same, or the world is not a function of its
-/// seed.
+/// A digest of all recorded events. If two runs of one seed differ in it, the simulation is not
+/// deterministic.
 #[derive(Debug)]
 pub struct Trace {
     digest: u64,
@@ -9,13 +9,13 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Nothing has happened; with `printed` each line goes to standard output.
+    /// Creates an empty trace. If `printed`, each event is also written to standard output.
     #[must_use]
     pub fn new(printed: bool) -> Self {
         Self { digest: 0xcbf2_9ce4_8422_2325, printed }
     }
 
-    /// Notes a line; it is only made where it is printed.
+    /// Records an event. `line` is called only if the trace is printed.
     pub fn note(&mut self, at: i64, numbers: &[i64], line: impl FnOnce() -> String) {
         self.mix(at);
         numbers.iter().for_each(|number| self.mix(*number));
@@ -29,7 +29,7 @@ impl Trace {
         self.digest ^= self.digest >> 29;
     }
 
-    /// Of all that was noted.
+    /// The digest of all events so far.
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.digest

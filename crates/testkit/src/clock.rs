@@ -21,13 +21,13 @@ impl NodeClock {
 
     /// Converts the node's monotonic time to simulation time, rounding up.
     #[must_use]
-    pub fn when(&self, then: i64) -> i64 {
-        if then >= i64::MAX / 2000 {
+    pub fn when(&self, deadline: i64) -> i64 {
+        if deadline >= i64::MAX / 2000 {
             return i64::MAX;
         }
 
-        let mut at = then * 1000 / (1000 + self.drift);
-        while self.monotonic(at) < then {
+        let mut at = deadline * 1000 / (1000 + self.drift);
+        while self.monotonic(at) < deadline {
             at += 1;
         }
         at
@@ -45,13 +45,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deadline_has_come_when_the_clock_says_so_and_not_much_before() {
+    fn converts_a_deadline_to_simulation_time_rounding_up() {
         for drift in [-50, -1, 0, 3, 50] {
             let clock = NodeClock { drift, wall_off: 0 };
-            for then in 0..3_000 {
-                let at = clock.when(then);
-                assert!(clock.monotonic(at) >= then, "{drift} {then}");
-                assert!(at == 0 || clock.monotonic(at - 1) <= then, "{drift} {then}");
+            for deadline in 0..3_000 {
+                let at = clock.when(deadline);
+                assert!(clock.monotonic(at) >= deadline, "{drift} {deadline}");
+                assert!(at == 0 || clock.monotonic(at - 1) <= deadline, "{drift} {deadline}");
             }
         }
     }

@@ -30,7 +30,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_are_summed_up_and_told_by_name() {
+    fn sums_counters_and_lists_them_by_name() {
         let mut sum = Two { stops: 1, starts: 2 };
         sum.add(&Two { stops: 10, ..Two::default() });
         assert_eq!(sum.values(), [("stops", 11), ("starts", 2)]);

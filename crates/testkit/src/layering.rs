@@ -49,20 +49,20 @@ fn cycle_among_children(parent: &Path, directory: &Path, prefix: &str) -> io::Re
 
 /// Repeatedly removes modules without dependencies. If any modules remain, they contain a cycle.
 fn ring(mut uses: BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
-    while let Some(lowest) = uses.iter().find(|(_, used)| used.is_empty()).map(|(name, _)| name.clone()) {
-        uses.remove(&lowest);
+    while let Some(leaf) = uses.iter().find(|(_, used)| used.is_empty()).map(|(name, _)| name.clone()) {
+        uses.remove(&leaf);
         uses.values_mut().for_each(|used| {
-            used.remove(&lowest);
+            used.remove(&leaf);
         });
     }
 
-    let mut way = vec![uses.keys().next()?.clone()];
+    let mut path = vec![uses.keys().next()?.clone()];
     loop {
-        let next = uses.get(way.last()?)?.first()?.clone();
-        if let Some(at) = way.iter().position(|seen| *seen == next) {
-            return Some(way.split_off(at));
+        let next = uses.get(path.last()?)?.first()?.clone();
+        if let Some(at) = path.iter().position(|seen| *seen == next) {
+            return Some(path.split_off(at));
         }
-        way.push(next);
+        path.push(next);
     }
 }
 
@@ -74,11 +74,11 @@ fn used_by(file: &Path, prefix: &str, depth: usize) -> io::Result<BTreeSet<Strin
     let absolute = code.replace(&"super::".repeat(depth), prefix);
     let mut used: BTreeSet<String> = absolute.split(prefix).skip(1).flat_map(first_names).collect();
 
-    let below = match file.file_stem().and_then(|stem| stem.to_str()) {
+    let child_directory = match file.file_stem().and_then(|stem| stem.to_str()) {
         Some("mod") | None => file.with_file_name(""),
         Some(_) => file.with_extension(""),
     };
-    for (_, file) in declared(&text, &below) {
+    for (_, file) in declared(&text, &child_directory) {
         used.extend(used_by(&file, prefix, depth + 1)?);
     }
     Ok(used)
@@ -112,21 +112,21 @@ fn without_comments_and_tests(text: &str) -> String {
 /// The first segment of a path, or of each path in a group: `a` for `a::b`, `a` and `c` for `{a::b, c::{d,
 /// e}}`.
 fn first_names(path: &str) -> Vec<String> {
-    let name = |path: &str| path.chars().take_while(|it| it.is_alphanumeric() || *it == '_').collect();
+    let name = |path: &str| path.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
     let Some(group) = path.strip_prefix('{') else { return vec![name(path)] };
 
     let mut depth = 0_i32;
     let mut names = Vec::new();
-    let mut is_next = true;
+    let mut expects_path = true;
     for (at, character) in group.char_indices() {
         match character {
             '{' => depth += 1,
             '}' if depth == 0 => break,
             '}' => depth -= 1,
-            ',' if depth == 0 => is_next = true,
-            _ if is_next && !character.is_whitespace() => {
+            ',' if depth == 0 => expects_path = true,
+            _ if expects_path && !character.is_whitespace() => {
                 names.extend(group.get(at..).map(name));
-                is_next = false;
+                expects_path = false;
             }
             _ => {}
         }
@@ -171,14 +171,17 @@ mod tests {
     }
 
     #[test]
-    fn who_uses_each_other_is_named() {
-        let down =
+    fn reports_the_modules_of_a_cycle() {
+        let acyclic =
             [LIB, ("a.rs", "use crate::{b::{X, Y}, c};"), ("b.rs", "fn f() { crate::c::g() }"), ("c.rs", "")];
-        assert_eq!(of(&down), None);
+        assert_eq!(of(&acyclic), None);
 
-        let back = ("c.rs", "mod deep;");
-        let up = ("c/deep.rs", "use crate::{clock, a::Z};");
-        assert_eq!(of(&[&down[..3], &[back, up]].concat()), Some(vec!["a".into(), "b".into(), "c".into()]));
+        let parent = ("c.rs", "mod deep;");
+        let child = ("c/deep.rs", "use crate::{clock, a::Z};");
+        assert_eq!(
+            of(&[&acyclic[..3], &[parent, child]].concat()),
+            Some(vec!["a".into(), "b".into(), "c".into()])
+        );
     }
 
     #[test]
@@ -197,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_tests_use_what_they_like() {
+    fn ignores_imports_in_comments_and_tests() {
         let c = "//! See [`crate::a`].\n#[cfg(test)]\nmod checks;\n#[cfg(test)]\nmod tests {\n    use crate::a;\n}\n";
         let files =
             [LIB, ("a.rs", "use crate::c;"), ("b/mod.rs", ""), ("c.rs", c), ("c/checks.rs", "use crate::a;")];

@@ -42,33 +42,39 @@ impl<P> Default for Network<P> {
 
 impl<P> Network<P> {
     /// Sends a packet at time `now`, in ms.
-    pub fn send(&mut self, rng: &mut Rng, weather: &Weather, now: i64, (from, to): (i32, i32), parcel: P) {
-        if happens(rng, weather.lost) || self.is_cut(from, to) {
+    pub fn send(&mut self, rng: &mut Rng, conditions: &Weather, now: i64, (from, to): (i32, i32), packet: P) {
+        if happens(rng, conditions.lost) || self.is_cut(from, to) {
             self.lost += 1;
             return;
         }
 
-        let slow = if happens(rng, weather.slow) { below(rng, weather.slow_ms) } else { 0 };
-        let at = now + 1 + below(rng, weather.delay_ms) + slow;
-        self.post(at, to, parcel);
+        let slow = if happens(rng, conditions.slow) { below(rng, conditions.slow_ms) } else { 0 };
+        let at = now + 1 + below(rng, conditions.delay_ms) + slow;
+        self.post(at, to, packet);
     }
 
     /// Like [`Network::send`], but may duplicate the packet.
-    pub fn send_maybe_twice(&mut self, rng: &mut Rng, weather: &Weather, now: i64, way: (i32, i32), parcel: P)
-    where
+    pub fn send_maybe_twice(
+        &mut self,
+        rng: &mut Rng,
+        conditions: &Weather,
+        now: i64,
+        link: (i32, i32),
+        packet: P,
+    ) where
         P: Clone,
     {
-        if happens(rng, weather.doubled) {
+        if happens(rng, conditions.doubled) {
             self.doubled += 1;
-            self.send(rng, weather, now, way, parcel.clone());
+            self.send(rng, conditions, now, link, packet.clone());
         }
-        self.send(rng, weather, now, way, parcel);
+        self.send(rng, conditions, now, link, packet);
     }
 
     /// Schedules a packet to arrive at time `at`, bypassing all faults.
-    pub fn post(&mut self, at: i64, to: i32, parcel: P) {
+    pub fn post(&mut self, at: i64, to: i32, packet: P) {
         self.sent += 1;
-        self.parcels.insert((at, self.sent), (to, parcel));
+        self.parcels.insert((at, self.sent), (to, packet));
     }
 
     /// The arrival time of the next packet, or `i64::MAX` if there is none.

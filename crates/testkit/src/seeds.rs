@@ -11,12 +11,12 @@ pub fn asked(name: &str) -> Option<u64> {
 /// Returns only `<prefix>_SEED` if it is set. Otherwise returns `<prefix>_SEEDS` consecutive seeds, or
 /// `default_count` of them, starting at `first`.
 #[must_use]
-pub fn from_environment(prefix: &str, first: u64, usual: u64) -> Vec<u64> {
+pub fn from_environment(prefix: &str, first: u64, default_count: u64) -> Vec<u64> {
     match asked(&format!("{prefix}_SEED")) {
         Some(seed) => vec![seed],
         None => {
-            let many = asked(&format!("{prefix}_SEEDS")).unwrap_or(usual);
-            (first..first.saturating_add(many)).collect()
+            let count = asked(&format!("{prefix}_SEEDS")).unwrap_or(default_count);
+            (first..first.saturating_add(count)).collect()
         }
     }
 }

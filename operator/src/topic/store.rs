@@ -1,4 +1,4 @@
-//! All `KafkaTopic`s as the watches have shown them, by cluster.
+//! The watch cache of all `KafkaTopic`s, grouped by cluster.
 
 use super::{
     deletion::final_policies::ObservedDeletions,
@@ -16,32 +16,32 @@ use std::{
     sync::Arc,
 };
 
-/// What a watch has shown.
+/// The effect of a watch event on the cache.
 #[derive(Debug)]
 pub enum News {
-    /// Nothing that calls for a pass.
+    /// No reconciliation is needed.
     Nothing,
-    /// Topics of this cluster are new, changed or gone.
+    /// A topic of this cluster was created, changed or deleted.
     Topics(ClusterKey),
-    /// Some of these clusters' may be gone, and all that there are have been shown.
+    /// A list has completed. Topics of these clusters may have been removed.
     Complete(BTreeSet<ClusterKey>),
-    /// A resource that this release cannot read.
+    /// A resource that this release cannot parse.
     Unreadable(Box<InvalidObject>),
 }
 
-/// All topics.
+/// The cached `KafkaTopic`s.
 #[derive(Debug, Default)]
 pub struct Topics {
     /// Resources whose delete event has arrived.
     pub deletions: ObservedDeletions,
     clusters: HashMap<ClusterKey, BTreeSet<ByName>>,
-    /// Namespace and name of those that cannot be read.
+    /// Namespace and name of the resources that cannot be parsed.
     unreadable: BTreeSet<(String, String)>,
-    /// By watched scope: what was shown of a list that is being read.
+    /// For each scope with a list in progress, the hashes of the resources listed so far.
     lists: HashMap<Option<String>, HashSet<u64>>,
 }
 
-/// A topic in a set of them.
+/// Orders topics by resource name, so that a set can look them up by name.
 #[derive(Debug)]
 struct ByName(Arc<Topic>);
 
@@ -72,7 +72,7 @@ impl Ord for ByName {
 }
 
 impl Topics {
-    /// Takes what the watch of `scope` (a namespace, or all) has shown.
+    /// Applies an event from the watch of `scope`, which is a namespace or `None` for all.
     pub fn take(&mut self, scope: Option<&str>, event: Event<Sighted>) -> News {
         match event {
             Event::Init => {
@@ -94,6 +94,7 @@ impl Topics {
                 Err(invalid) => mark_unreadable(&called(invalid)),
             });
         }
+
         let (key, topic) = match read {
             Ok(read) => read,
             Err(invalid) => return self.put_unreadable(invalid),
@@ -102,6 +103,7 @@ impl Topics {
             self.unreadable.remove(&located(&key, &topic));
         }
         self.deletions.remove(&key, &qualify(topic.tenant_namespace(), topic.topic_name()));
+
         let topics = match self.clusters.get_mut(&key) {
             Some(topics) => topics,
             None => self.clusters.entry(key.clone()).or_default(),
@@ -112,11 +114,12 @@ impl Topics {
                 && it.generation == topic.0.generation
                 && it.is_designated == topic.0.is_designated
         });
+
         topics.replace(topic);
         if is_known { News::Nothing } else { News::Topics(key) }
     }
 
-    /// Nobody knows which topic it is about any more.
+    /// Evicts the cached resource, because its topic name is no longer known.
     fn put_unreadable(&mut self, invalid: Box<InvalidObject>) -> News {
         let called = called(&invalid);
         self.take_out(&called.0, &called.1);
@@ -137,6 +140,7 @@ impl Topics {
                 let location = located(&key, &topic);
                 self.take_out(&location.0, &location.1);
                 self.unreadable.remove(&location);
+
                 if !topic.is_rejected() || Bug::AnyClaimLiftsHold.is_injected() {
                     let name = qualify(topic.tenant_namespace(), topic.topic_name());
                     self.deletions.insert(&key, &name, topic.deletion_policy);
@@ -152,10 +156,11 @@ impl Topics {
         }
     }
 
-    /// What the list has not shown is gone.
+    /// Removes the resources of `scope` that the completed list did not include.
     fn complete(&mut self, scope: Option<&str>) -> News {
         let shown = self.lists.remove(&scope.map(str::to_owned)).unwrap_or_default();
         let is_watched = |namespace: &str| scope.is_none_or(|scope| scope == namespace);
+
         let mut keys = BTreeSet::new();
         for (key, topics) in &mut self.clusters {
             let is_in_scope = |it: &ByName| is_watched(it.0.location(&key.namespace).0);
@@ -166,38 +171,39 @@ impl Topics {
                 !is_in_scope(it) || shown.contains(&mark(&key.namespace, Some(&key.name), &it.0.name))
             });
         }
+
         self.unreadable.retain(|it| !is_watched(&it.0) || shown.contains(&mark_unreadable(it)));
         self.clusters.retain(|_, topics| !topics.is_empty());
         News::Complete(keys)
     }
 
-    /// Those of one cluster, sorted by name.
+    /// The topics of one cluster, sorted by name.
     pub fn of(&self, key: &ClusterKey) -> Vec<Arc<Topic>> {
         let topics = self.clusters.get(key).into_iter().flatten();
         topics.map(|topic| Arc::clone(&topic.0)).collect()
     }
 
-    /// Whether the namespace has resources that cannot be read, which may be about any topic.
+    /// Whether the namespace has resources that cannot be parsed. Such a resource might name any topic.
     pub fn has_unreadable(&self, namespace: &str) -> bool {
         self.unreadable.iter().any(|(of, _)| of == namespace)
     }
 
-    /// The clusters that topics name.
+    /// The clusters that the cached topics refer to.
     pub fn keys(&self) -> impl Iterator<Item = &ClusterKey> {
         self.clusters.keys()
     }
 
-    /// How many there are.
+    /// The number of topics across all clusters.
     pub fn len(&self) -> usize {
         self.clusters.values().map(BTreeSet::len).sum()
     }
 
-    /// Whether there are none.
+    /// Whether the cache has no topics.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How many there are of one cluster.
+    /// The number of topics of one cluster.
     pub fn count(&self, key: &ClusterKey) -> usize {
         self.clusters.get(key).map_or(0, BTreeSet::len)
     }
@@ -220,7 +226,7 @@ impl Topics {
     }
 }
 
-/// Of a topic in a list that is being read.
+/// Identifies a resource compactly while a list is in progress.
 fn mark(namespace: &str, cluster: Option<&str>, name: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     (namespace, cluster, name).hash(&mut hasher);
@@ -236,7 +242,6 @@ fn located(cluster: &ClusterKey, topic: &Topic) -> (String, String) {
     (namespace.to_owned(), name.to_owned())
 }
 
-/// Namespace and name.
 fn called(invalid: &InvalidObject) -> (String, String) {
     let text = |it: &Option<String>| it.clone().unwrap_or_default();
     (text(&invalid.metadata.namespace), text(&invalid.metadata.name))
@@ -271,11 +276,14 @@ mod tests {
     fn a_status_that_was_written_is_no_news_and_a_changed_spec_is() {
         let mut topics = Topics::default();
         let mut take = |it| matches!(topics.take(None, Event::Apply(it)), News::Topics(key) if key == demo());
+
         assert!(take(sighted("a", "demo", 1)));
         assert!(!take(sighted("a", "demo", 1)));
         assert!(take(sighted("a", "demo", 2)));
+
         let anew = json!({"metadata": {"name": "a", "namespace": "shop", "uid": "other", "generation": 2}, "spec": {"cluster": "demo"}});
         assert!(take(serde_json::from_value(anew).unwrap()), "made anew");
+
         assert!(matches!(topics.take(None, Event::Delete(sighted("a", "demo", 2))), News::Topics(_)));
         assert!(topics.is_empty());
     }
@@ -286,10 +294,12 @@ mod tests {
         for name in ["a", "b", "c"] {
             topics.take(None, Event::Apply(sighted(name, "demo", 1)));
         }
+
         topics.take(None, Event::Init);
         topics.take(None, Event::InitApply(sighted("a", "demo", 1)));
         topics.take(None, Event::InitApply(sighted("b", "other", 1)));
         assert_eq!(names(&topics).len(), 3, "half a list says nothing about the rest");
+
         let News::Complete(keys) = topics.take(None, Event::InitDone) else { panic!("a list is complete") };
         assert!(keys.contains(&demo()) && keys.len() == 2);
         assert_eq!(names(&topics), ["a".to_owned()].into());
@@ -312,13 +322,16 @@ mod tests {
         assert!(
             topics.has_unreadable("shop") && !topics.has_unreadable("other") && names(&topics).is_empty()
         );
+
         topics.take(None, Event::Apply(sighted("a", "demo", 2)));
         assert!(!topics.has_unreadable("shop"));
+
         topics.take(None, Event::Apply(odd("b")));
         topics.take(None, Event::Init);
         topics.take(None, Event::InitApply(odd("b")));
         topics.take(None, Event::InitDone);
         assert!(topics.has_unreadable("shop"));
+
         topics.take(None, Event::Delete(odd("b")));
         assert!(!topics.has_unreadable("shop"));
     }

@@ -1,4 +1,5 @@
-//! What a topic costs, in bytes: docs/operations/operator.md says it, and the chart's limit is made for it.
+//! Memory usage per topic. It is documented in docs/operations/operator.md, and the chart's memory limit is
+//! based on it.
 
 use super::{
     due::{Situation, Tried},
@@ -24,7 +25,7 @@ fn name(place: usize) -> String {
     format!("a-topic-of-some-length-{place:05}")
 }
 
-/// As `kubectl apply` has made it and the operator has told it.
+/// A resource as created by `kubectl apply`, with the operator's status.
 fn object(place: usize) -> Value {
     let spec = json!({"cluster": "demo", "partitions": 1, "config": {"retention.ms": 86_400_000}, "deletionPolicy": "Delete"});
     let fields = json!({"f:spec": {"f:cluster": {}, "f:config": {"f:retention.ms": {}}, "f:partitions": {}}, "f:metadata": {"f:annotations": {}}});
@@ -32,6 +33,7 @@ fn object(place: usize) -> Value {
         json!({"type": type_, "status": status, "reason": "AsExpected", "message": "the topic is as specified",
             "observedGeneration": 1, "lastTransitionTime": "2026-01-01T00:00:00Z"})
     };
+
     json!({
         "apiVersion": "ottla.dev/v1alpha1",
         "kind": "KafkaTopic",
@@ -61,7 +63,7 @@ fn resources() -> Topics {
     topics
 }
 
-/// A record as it comes from a controller: in a buffer that is larger than it is.
+/// Decodes the record from a larger buffer, as if it had been fetched from a controller.
 fn arrived(record: impl Into<MetadataRecord>) -> MetadataRecord {
     let encoded = record.into().at(MetadataVersion::LATEST).encode().unwrap();
     let mut frame = BytesMut::with_capacity(4096);
@@ -76,6 +78,7 @@ fn metadata() -> MetadataImage {
         id[..8].copy_from_slice(&place.to_be_bytes());
         let topic_id = Uuid::from_bytes(id);
         let name = ottla_wire::Str::from(name(place));
+
         let topic = TopicRecord { name: name.clone(), topic_id, ..TopicRecord::default() };
         let partition = PartitionRecord {
             topic_id,
@@ -91,6 +94,7 @@ fn metadata() -> MetadataImage {
             value: Some("86400000".into()),
             ..ConfigRecord::default()
         };
+
         image.apply(&arrived(topic)).unwrap();
         image.apply(&arrived(config)).unwrap();
         image.apply(&arrived(partition)).unwrap();
@@ -98,7 +102,7 @@ fn metadata() -> MetadataImage {
     image
 }
 
-/// Bytes for each topic that `make` leaves behind, and what it made.
+/// Runs `build`, and returns the bytes per topic that stay allocated, along with its result.
 fn kept<T>(make: impl FnOnce() -> T) -> (usize, T) {
     let mut made = None;
     let bytes = measure(|| made = Some(make())).bytes_current;
@@ -109,6 +113,7 @@ fn kept<T>(make: impl FnOnce() -> T) -> (usize, T) {
 fn a_topic_is_some_two_kilobytes() {
     let (resource, topics) = kept(resources);
     let (in_kafka, image) = kept(metadata);
+
     let key = ClusterKey { namespace: "shop".into(), name: "demo".into() };
     let tried = Tried::default();
     let pass = measure(|| {
@@ -119,6 +124,7 @@ fn a_topic_is_some_two_kilobytes() {
         assert_eq!(situation.due(500, |_| false).1, TOPICS, "another id than its status says");
     });
     let pass = usize::try_from(pass.bytes_max).unwrap() / TOPICS;
+
     println!("bytes a topic: resource {resource}, in Kafka {in_kafka}, while a pass compares {pass}");
     assert!(resource <= 450, "{resource}");
     assert!(in_kafka <= 2_000, "{in_kafka}");

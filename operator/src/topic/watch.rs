@@ -1,4 +1,4 @@
-//! The watches of `KafkaTopic`s, which can be given up and begun anew.
+//! The watches of `KafkaTopic`s, which can be stopped and restarted.
 
 use super::resource::Sighted;
 use futures::{StreamExt, stream::BoxStream, stream::SelectAll};
@@ -11,7 +11,8 @@ use kube::{
 };
 use std::collections::BTreeSet;
 
-/// Topics that are listed at once: each may be large before what is kept of it is taken out.
+/// The list page size. It is small, because full objects are large until they are converted to their compact
+/// form.
 const PAGE: u32 = 100;
 
 /// One watch for each scope.
@@ -21,26 +22,26 @@ pub struct Watches {
     events: SelectAll<BoxStream<'static, Shown>>,
 }
 
-/// A scope (a namespace, or all), and what its watch has shown.
+/// A watch event with its scope, which is a namespace or `None` for all.
 type Shown = (Option<String>, Event<Sighted>);
 
 impl Watches {
-    /// Of `scopes`; nothing is watched yet.
+    /// Creates the watches without starting them.
     pub fn new(client: Client, scopes: Vec<Option<String>>) -> Self {
         Self { client, scopes, events: SelectAll::new() }
     }
 
-    /// Whose lists are to be read before all topics are known.
+    /// The scopes that must be listed before the cache is complete.
     pub fn scopes(&self) -> BTreeSet<Option<String>> {
         self.scopes.iter().cloned().collect()
     }
 
-    /// Begins all of them, from the start.
+    /// Starts all watches, each with a full list.
     pub fn begin(&mut self) {
         self.events = self.scopes.iter().map(|scope| watch(&self.client, scope.clone())).collect();
     }
 
-    /// Gives them up.
+    /// Stops all watches.
     pub fn end(&mut self) {
         self.events = SelectAll::new();
     }
@@ -57,6 +58,7 @@ fn watch(client: &Client, scope: Option<String>) -> BoxStream<'static, Shown> {
         None => Api::all(client.clone()),
     };
     let events = watcher(api, watcher::Config::default().page_size(PAGE)).default_backoff();
+
     let shown = move |event| match event {
         Ok(event) => Some((scope.clone(), event)),
         Err(error) => {

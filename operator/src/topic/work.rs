@@ -1,4 +1,4 @@
-//! One pass over a cluster's topics, with its deadline and its failures.
+//! Runs one reconciliation of a cluster's topics with a deadline, and handles its failure.
 
 use super::{
     due::REFUSED_FOR,
@@ -12,36 +12,38 @@ use crate::{
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// For telling why a pass has failed.
+/// Deadline for reporting an error in the status of topics.
 pub const REPORT_DEADLINE: Duration = Duration::from_secs(5);
 
-/// A pass that has ended.
+/// The result of a reconciliation, which is returned to the controller.
 pub struct Ended {
-    /// Whose topics.
+    /// The cluster.
     pub key: ClusterKey,
-    /// For the next pass; none where this one was not made.
+    /// The state for the next reconciliation. `None` if this one was skipped.
     pub memory: Option<Memory>,
-    /// Topics that it knew; others have come since.
+    /// The number of topics in the input. More may have been created since.
     pub seen: usize,
-    /// What it came to.
+    /// The statuses written, and the work that remains.
     pub done: Done,
-    /// When another one is due, whatever happens.
+    /// Delay until the next reconciliation, even if no event triggers one.
     pub again: Option<Duration>,
 }
 
-/// Makes a pass, unless somebody else leads.
+/// Reconciles a cluster's topics, unless this instance is not the leader.
 pub async fn work(input: Input, mut memory: Memory, context: Arc<Context>) -> Ended {
     let key = input.key.clone();
     let seen = input.topics.len();
-    // By their statuses, until the cluster itself is looked at.
+    // An estimate from the statuses, until the topics are compared with the metadata.
     let pending = input.topics.iter().filter(|topic| !topic.is_carried_out()).count();
     let mut done = Done { pending, ..Done::default() };
     if context.writer.is_leading().is_err() {
         return Ended { key, memory: None, seen, done, again: None };
     }
+
     let start = Instant::now();
     let passed = reconcile::pass(&input, &mut memory, &mut done, &context);
     let result = tokio::time::timeout(RECONCILE_DEADLINE, passed).await.unwrap_or(Err(PassError::Deadline));
+
     let name = format!("KafkaTopic/{}/{}", key.namespace, key.name);
     let (label, again) = match &result {
         Ok(()) => {
@@ -53,11 +55,12 @@ pub async fn work(input: Input, mut memory: Memory, context: Arc<Context>) -> En
             ("failed", Some(delay))
         }
     };
+
     context.metrics.reconciled("KafkaTopic", label, start.elapsed());
     Ended { key, memory: Some(memory), seen, done, again }
 }
 
-/// Tells why a pass has failed, where that lasts; when to try again.
+/// Logs the error, and reports it in the statuses if it persists. Returns the retry delay.
 async fn fail(
     input: &Input,
     error: &PassError,
@@ -69,13 +72,15 @@ async fn fail(
     let failing_for = context.backoff.failing_for(name);
     let delay = context.backoff.failed(name);
     let key = &input.key;
-    // Right after its start the operator knows no cluster's metadata.
+
+    // Missing metadata is normal right after the operator starts.
     if !matches!(error, PassError::Unknown) || failing_for >= TOLD_AFTER {
         tracing::warn!(
             cluster = key.name, namespace = key.namespace, %error, retry_in = ?delay,
             "failed to reconcile KafkaTopics; will retry"
         );
     }
+
     let told = reconcile::report_failure(input, error, failing_for, memory, done, context);
     if !matches!(tokio::time::timeout(REPORT_DEADLINE, told).await, Ok(Ok(()))) {
         tracing::warn!(
@@ -84,5 +89,6 @@ async fn fail(
              the next reconciliation"
         );
     }
+
     delay.min(REFUSED_FOR)
 }

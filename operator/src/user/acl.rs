@@ -1,4 +1,4 @@
-//! Access control entries: what a resource asks for, what the cluster has, and both as text.
+//! Converts ACLs between `KafkaUser` rules, Kafka's metadata records, and the text form used in statuses.
 
 use crate::kafka::AclEntry;
 use ottla_api::user::{AclRule, Operation, PatternType, Permission, ResourceType};
@@ -8,7 +8,7 @@ use std::{
     net::Ipv6Addr,
 };
 
-/// Kafka's numbers and the words of resources for them.
+/// Kafka's protocol codes, and their names in a `KafkaUser`.
 const PERMISSIONS: [(i8, &str); 2] = [(2, "deny"), (3, "allow")];
 const PATTERNS: [(i8, &str); 2] = [(3, "literal"), (4, "prefix")];
 const RESOURCES: [(i8, &str); 6] =
@@ -30,7 +30,7 @@ const OPERATIONS: [(i8, &str); 14] = [
     (15, "TwoPhaseCommit"),
 ];
 
-/// The numbers that decide what a tenant may have.
+/// The codes that tenant admission checks.
 pub(super) const DENY: i8 = 2;
 pub(super) const LITERAL: i8 = 3;
 pub(super) const TOPIC: i8 = 2;
@@ -43,10 +43,10 @@ pub(super) const DESCRIBE: i8 = 8;
 pub(super) const ALTER_CONFIGS: i8 = 11;
 pub(super) const IDEMPOTENT_WRITE: i8 = 12;
 
-/// Entries of a user.
+/// The ACLs of one user.
 pub type Entries = BTreeSet<AclEntry>;
 
-/// What the rules ask for: an entry for each operation.
+/// Expands the rules into one ACL per operation.
 pub fn wanted(rules: &[AclRule]) -> Entries {
     let entry = |rule: &AclRule, operation: &Operation| AclEntry {
         permission: permission(rule.type_),
@@ -62,7 +62,7 @@ pub fn wanted(rules: &[AclRule]) -> Entries {
         .collect()
 }
 
-/// What the cluster has, by principal.
+/// Groups the cluster's ACLs by principal.
 pub fn by_principal(acls: &AclRecords) -> BTreeMap<&str, Entries> {
     let mut all = BTreeMap::<_, Entries>::new();
     for record in acls.values() {
@@ -71,7 +71,7 @@ pub fn by_principal(acls: &AclRecords) -> BTreeMap<&str, Entries> {
     all
 }
 
-/// As in a status: `allow Read topic literal * orders`.
+/// Formats an ACL for a status, such as `allow Read topic literal * orders`.
 pub fn text(entry: &AclEntry) -> String {
     let [permission, operation, resource, pattern] = [
         word(&PERMISSIONS, entry.permission),
@@ -82,9 +82,9 @@ pub fn text(entry: &AclEntry) -> String {
     format!("{permission} {operation} {resource} {pattern} {} {}", entry.host, entry.name)
 }
 
-/// The entry that [`text`] was made of.
+/// The inverse of [`text`].
 pub fn parse(text: &str) -> Option<AclEntry> {
-    // A name may have blanks.
+    // The resource name is last, and may contain spaces.
     let mut words = text.splitn(6, ' ');
     Some(AclEntry {
         permission: number(&PERMISSIONS, words.next()?)?,
@@ -106,7 +106,7 @@ fn number(words: &[(i8, &str)], text: &str) -> Option<i8> {
     known.map_or_else(|| text.parse().ok(), |(code, _)| Some(*code))
 }
 
-/// Kafka compares texts, and has Java's of an IPv6 address: eight groups.
+/// Normalizes an IPv6 address to Java's format with eight groups, because Kafka compares hosts as strings.
 fn host(host: &str) -> String {
     let groups = |address: Ipv6Addr| address.segments().map(|group| format!("{group:x}")).join(":");
     host.parse().map_or_else(|_| host.to_owned(), groups)
@@ -167,6 +167,7 @@ mod tests {
             {"type": "deny", "resource": {"type": "group", "name": "a b", "patternType": "prefix"}, "host": "fe80::1", "operations": ["All"]},
             {"resource": {"type": "cluster"}, "operations": ["IdempotentWrite"]},
         ])));
+
         let texts: BTreeSet<_> = entries.iter().map(text).collect();
         let expected = [
             "allow Describe topic literal * orders",
@@ -184,14 +185,17 @@ mod tests {
             let operation: Operation = serde_json::from_value(json!(word)).unwrap();
             assert_eq!(super::word(&OPERATIONS, code(operation)), word_of(&|| json!(operation)));
         }
+
         for (_, word) in RESOURCES.iter().take(4) {
             let resource: ResourceType = serde_json::from_value(json!(word)).unwrap();
             assert_eq!(super::word(&RESOURCES, resource_type(resource)), *word);
         }
+
         for (_, word) in PATTERNS {
             let pattern: PatternType = serde_json::from_value(json!(word)).unwrap();
             assert_eq!(super::word(&PATTERNS, pattern_type(pattern)), word);
         }
+
         for (_, word) in PERMISSIONS {
             let permission_: Permission = serde_json::from_value(json!(word)).unwrap();
             assert_eq!(super::word(&PERMISSIONS, permission(permission_)), word);
@@ -208,9 +212,11 @@ mod tests {
             host: "*".to_owned(),
             name: name.to_owned(),
         };
+
         for entry in [entry(3, "orders"), entry(15, "a  b "), entry(99, "*")] {
             assert_eq!(parse(&text(&entry)), Some(entry));
         }
+
         for nonsense in
             ["", "allow Read topic", "perhaps Read topic literal * orders", "allow Read topic literal *"]
         {

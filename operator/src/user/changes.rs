@@ -1,40 +1,44 @@
-//! Carries out what passes have to change in Kafka, many users in one request.
+//! Applies the planned user changes to Kafka, batching many users into each request.
 
 use super::{credentials::scram::Mechanism, plan::principal, work::Work};
 use crate::kafka::{AclEntry, Admin, KafkaError, access::Outcomes};
 use ottla_api::user::AuthenticationType;
 use std::time::Duration;
 
-/// Changes in one request: what a controller does well within the time that a request has.
+/// Limit on the changes per request, so that the controller finishes well within the request timeout.
 const AT_ONCE: usize = 1_000;
 
 const ACLS: &str = "spec.authorization.acls";
 const AUTHENTICATION: &str = "spec.authentication";
 const QUOTAS: &str = "spec.quotas";
 
-/// Makes all changes that nothing stands in the way of. A password comes last: whoever has one may do what
-/// the user may.
+/// Applies the changes of all active tasks. Passwords are set last, so that the ACLs and quotas are in place
+/// before a client can authenticate.
 pub async fn carry_out(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
     remove_passwords(admin, works, now).await;
+
     let principals: Vec<_> = works.iter().map(|it| principal(&it.username)).collect();
     let created = entries(works, |it| it.plan.changes.create.iter().cloned().collect());
     for batch in created.chunks(AT_ONCE) {
         let acls: Vec<_> = named(batch, &principals).collect();
         note(works, batch, ACLS, admin.create_acls(&acls).await, now);
     }
+
     let deleted = entries(works, |it| it.plan.changes.delete.iter().cloned().collect());
     for batch in deleted.chunks(AT_ONCE) {
         let acls: Vec<_> = named(batch, &principals).collect();
         note(works, batch, ACLS, admin.delete_acls(&acls).await, now);
     }
+
     alter_quotas(admin, works, now).await;
+
     // Kafka rejects a request that names a user twice.
     for mechanism in [Mechanism::Sha256, Mechanism::Sha512] {
         set_passwords(admin, works, mechanism, now).await;
     }
 }
 
-/// What is to be done about each user, with its place.
+/// Collects the changes that `select` returns for each active task, each with the task's index.
 fn entries<T>(works: &[Work<'_>], of: impl Fn(&Work<'_>) -> Vec<T>) -> Vec<(usize, T)> {
     let open = works.iter().enumerate().filter(|(_, it)| it.goes_on());
     open.flat_map(|(place, it)| of(it).into_iter().map(move |what| (place, what))).collect()
@@ -48,7 +52,7 @@ fn named<'a>(
 }
 
 async fn remove_passwords(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
-    // In one request a user may be once.
+    // Kafka rejects a request that names a user twice.
     for type_ in [AuthenticationType::ScramSha256, AuthenticationType::ScramSha512] {
         let Some(mechanism) = Mechanism::of(type_) else { continue };
         let is_it = |it: &Work<'_>| it.plan.changes.remove_passwords.contains(&type_);
@@ -65,6 +69,7 @@ async fn alter_quotas(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
         let changes = &it.plan.changes.quotas;
         (!changes.is_empty()).then(|| (it.username.clone(), changes.clone())).into_iter().collect()
     });
+
     for batch in changed.chunks(AT_ONCE) {
         let changes: Vec<_> = batch.iter().map(|(_, (name, changes))| (name.as_str(), &**changes)).collect();
         note(works, batch, QUOTAS, admin.alter_quotas(&changes).await, now);
@@ -76,6 +81,7 @@ async fn set_passwords(admin: &Admin, works: &mut [Work<'_>], mechanism: Mechani
         let passwords = it.passwords.iter().filter(|(of, _)| *of == mechanism);
         passwords.map(|(_, salted)| (it.username.clone(), salted.clone())).collect()
     });
+
     for batch in set.chunks(AT_ONCE) {
         let passwords: Vec<_> =
             batch.iter().map(|(_, (name, salted))| ((name.as_str(), mechanism.code()), salted)).collect();
@@ -83,7 +89,7 @@ async fn set_passwords(admin: &Admin, works: &mut [Work<'_>], mechanism: Mechani
     }
 }
 
-/// Each answer is its user's.
+/// Records each result in the response on its user's task.
 fn note<T>(
     works: &mut [Work<'_>],
     batch: &[(usize, T)],
@@ -95,6 +101,7 @@ fn note<T>(
         Ok(results) => (results, None),
         Err(error) => (Vec::new(), Some(error.to_string())),
     };
+
     let mut results = results.into_iter();
     for (place, _) in batch {
         let Some(work) = works.get_mut(*place) else { continue };

@@ -1,5 +1,5 @@
-//! Waits until every broker knows what was changed. A client that one of them refuses does not try again: it
-//! ends.
+//! Waits until changed credentials and ACLs have reached every broker. Clients treat authentication and
+//! authorization errors as fatal, and do not retry.
 
 use super::{plan::principal, reconcile::Pass, work::Work};
 use crate::kafka::{AclEntry, Admin, KafkaError};
@@ -9,14 +9,14 @@ use std::time::Duration;
 
 /// How long to wait for a change to reach all brokers. A healthy broker applies it within moments.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two questions.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// What is new, as brokers are asked for it.
+/// The changes to poll the brokers for.
 struct News<'a> {
     /// Each user, and the mechanism of the credential that was written last.
     passwords: Vec<(&'a str, i8)>,
-    /// The last of them: brokers learn of all in one order.
+    /// The ACL that was created last. Checking it is enough, because all brokers apply metadata in the same
+    /// order.
     acl: Option<(String, &'a AclEntry)>,
 }
 
@@ -28,6 +28,7 @@ impl<'a> News<'a> {
             Some((it.username.as_str(), mechanism.code()))
         };
         let created = |it: &'a Work<'_>| Some((principal(&it.username), it.plan.changes.create.last()?));
+
         Self {
             passwords: done().filter_map(password).collect(),
             acl: done().filter(|it| it.flaw.is_none()).filter_map(created).next_back(),
@@ -49,11 +50,12 @@ impl<'a> News<'a> {
     }
 }
 
-/// Waits for the operator's own copy of the metadata, and for all brokers that serve.
+/// Waits until the changes have reached the operator's metadata cache and all active brokers.
 pub async fn confirm(pass: &Pass<'_>, works: &[Work<'_>]) {
     if !works.iter().any(|it| it.goes_on() && it.changes_kafka()) {
         return;
     }
+
     let news = News::of(works);
     let adoption = pass.input.cluster.as_ref().and_then(|it| it.spec.adoption.as_ref());
     let listener =
@@ -63,6 +65,7 @@ pub async fn confirm(pass: &Pass<'_>, works: &[Work<'_>]) {
     let admins: Vec<_> = endpoints
         .map(|it| pass.context.kafka.admin(&pass.input.key, &format!("{}:{}", it.host, it.port)))
         .collect();
+
     let heard = async {
         if let Ok(end) = pass.admin.metadata_end().await {
             pass.context.metadata.reached(&pass.input.key, end).await;

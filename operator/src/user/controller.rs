@@ -34,15 +34,15 @@ use std::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Changes within this time are one pass.
+/// Changes within this interval are combined into one reconciliation.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// For telling why a pass has failed.
+/// Deadline for reporting an error in the status of users.
 const REPORT_DEADLINE: Duration = Duration::from_secs(5);
 
-/// A user as it was read: parsed, or why not.
+/// A `KafkaUser` from the watch, or the error from deserializing it.
 type Sighted = DeserializeGuard<KafkaUser>;
 
-/// Makes passes until `stop`, and lets those that are under way end.
+/// Reconciles until `stop` is canceled, then waits for running reconciliations.
 pub async fn run(
     context: Arc<Context>,
     clusters: Vec<Store<Guarded>>,
@@ -63,7 +63,7 @@ pub async fn run(
 
     let waiting = (users.clone(), clusters.clone());
     let synced = async move {
-        // Fails when the watch has ended, which is a stop.
+        // These fail only if a watch has ended, which means that the operator is shutting down.
         let _ = future::join_all(waiting.0.iter().map(Store::wait_until_ready)).await;
         let _ = future::join_all(waiting.1.iter().map(Store::wait_until_ready)).await;
     };
@@ -89,10 +89,12 @@ fn watch(context: &Context, scope: Option<String>) -> (Store<Sighted>, BoxStream
         Some(namespace) => Api::namespaced(client, namespace),
         None => Api::all(client),
     };
+
     let (store, writer) = reflector::store();
     let events = watcher(api, watcher::Config::default().page_size(100)).default_backoff();
-    // Who has changed which field is half of an object, and of no use here.
+    // `managedFields` is half of an object's size, and is not needed.
     let events = events.modify(|user| user.managed_fields_mut().clear()).reflect(writer);
+
     let shown = |event| match event {
         Ok(event) => Some(event),
         Err(error) => {
@@ -103,31 +105,29 @@ fn watch(context: &Context, scope: Option<String>) -> (Store<Sighted>, BoxStream
     (store, events.filter_map(move |event| future::ready(shown(event))).boxed())
 }
 
-/// A pass that has ended.
 struct Ended {
     key: ClusterKey,
-    /// For the next pass; none where this one was not made.
+    /// The cache for the next reconciliation. `None` if this one was skipped.
     memory: Option<Memory>,
-    /// When another one is due, whatever happens.
+    /// Delay until the next reconciliation, even if no event triggers one.
     again: Option<Duration>,
 }
 
-/// What the loop knows.
 struct Controller {
     context: Arc<Context>,
     triggers: Triggers,
     clusters: Vec<Store<Guarded>>,
     users: Vec<Store<Sighted>>,
     events: SelectAll<BoxStream<'static, Event<Sighted>>>,
-    /// Whether all is known: what is missing from a half-read list is not gone.
+    /// Whether the watches have synced. Until then, a missing resource must not be treated as deleted.
     is_ready: bool,
     memories: HashMap<ClusterKey, Memory>,
-    /// Resources that were deleted without their finalizer since the cluster's last pass began.
+    /// Resources that were deleted without their finalizer since the cluster's last reconciliation started.
     removed: HashMap<ClusterKey, Removed>,
 }
 
 impl Controller {
-    /// Filters and maps the users that can be read.
+    /// Filters and maps the users that were parsed successfully.
     fn readable<T>(&self, select: impl Fn(&KafkaUser) -> Option<T>) -> impl Iterator<Item = T> {
         self.users.iter().flat_map(Store::state).filter_map(move |it| select(it.0.as_ref().ok()?))
     }
@@ -138,6 +138,7 @@ impl Controller {
         let mut users: Vec<_> =
             self.readable(|user| (self::key(user) == *key).then(|| Arc::new(user.clone()))).collect();
         users.sort_by_cached_key(|it| it.qualified_name());
+
         Input {
             key: key.clone(),
             cluster: cluster.and_then(|it| self.context.clusters.parsed_or_substitute(&it)),
@@ -178,6 +179,7 @@ impl BatchController for Controller {
         let Ended { key, memory, again } = ended;
         let expiries = memory.as_ref().map(Memory::expiries).unwrap_or_default();
         self.context.metrics.certificates.set_users(&key.namespace, &key.name, expiries);
+
         if let Some(delay) = again {
             self.triggers.call(key.clone(), delay);
         }
@@ -222,16 +224,18 @@ fn key(user: &KafkaUser) -> ClusterKey {
     ClusterKey { namespace: namespace.unwrap_or_default(), name: user.spec.cluster.clone() }
 }
 
-/// Makes a pass, unless somebody else leads.
+/// Reconciles a cluster's users, unless this instance is not the leader.
 async fn work(input: Input, mut memory: Memory, context: Arc<Context>) -> Ended {
     let key = input.key.clone();
     let is_unused = input.users.is_empty() && input.cluster.is_none() && memory.removed.is_empty();
     if is_unused || context.writer.is_leading().is_err() {
         return Ended { key, memory: None, again: None };
     }
+
     let start = Instant::now();
     let passed = reconcile::pass(&input, &mut memory, &context);
     let result = tokio::time::timeout(RECONCILE_DEADLINE, passed).await.unwrap_or(Err(PassError::Deadline));
+
     let name = format!("KafkaUser/{}/{}", key.namespace, key.name);
     let (label, again) = match result {
         Ok(again) => {
@@ -240,11 +244,12 @@ async fn work(input: Input, mut memory: Memory, context: Arc<Context>) -> Ended 
         }
         Err(error) => ("failed", Some(fail(&input, &error, &name, &mut memory, &context).await)),
     };
+
     context.metrics.reconciled("KafkaUser", label, start.elapsed());
     Ended { key, memory: Some(memory), again }
 }
 
-/// Tells why a pass has failed, where that lasts; when to try again.
+/// Logs the error, and reports it in the statuses if it persists. Returns the retry delay.
 async fn fail(
     input: &Input,
     error: &PassError,
@@ -255,13 +260,15 @@ async fn fail(
     let failing_for = context.backoff.failing_for(name);
     let delay = context.backoff.failed(name);
     let key = &input.key;
-    // Right after its start the operator knows no cluster's metadata.
+
+    // Missing metadata is normal right after the operator starts.
     if !matches!(error, PassError::Unknown) || failing_for >= TOLD_AFTER {
         tracing::warn!(
             cluster = key.name, namespace = key.namespace, %error, retry_in = ?delay,
             "failed to reconcile KafkaUsers; will retry"
         );
     }
+
     let told = reconcile::report_failure(input, error, failing_for, memory, context);
     if !matches!(tokio::time::timeout(REPORT_DEADLINE, told).await, Ok(Ok(()))) {
         tracing::warn!(
@@ -270,14 +277,16 @@ async fn fail(
              the next reconciliation"
         );
     }
+
     delay
 }
 
-/// Tells a user that it cannot be read.
+/// Reports a deserialization error in the `KafkaUser`'s status.
 async fn report_invalid(invalid: &InvalidObject, context: &Context) {
     if context.writer.is_leading().is_err() {
         return;
     }
+
     let name = invalid.metadata.name.as_deref();
     match tokio::time::timeout(REPORT_DEADLINE, report::invalid::<KafkaUser>(invalid, context)).await {
         Ok(Ok(())) => {}

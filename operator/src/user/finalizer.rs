@@ -23,16 +23,17 @@ use std::{collections::HashMap, sync::Arc};
 
 pub(super) const CRD: &str = "kafkausers.ottla.dev";
 
-/// Whether resources of the namespace are on their way out with their definition or the namespace.
+/// Whether the `KafkaUser` CRD or the namespace is terminating, which deletes all of its resources.
 ///
 /// # Errors
-/// The API server does not answer.
+/// The API server does not respond.
 pub async fn go_with_others(namespace: &str, context: &Context) -> Result<bool, kube::Error> {
     let client = context.writer.client();
     let definitions: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(client.clone());
     let namespaces: Api<PartialObjectMeta<Namespace>> = Api::all(client.clone());
     let definition = permitted(definitions.get_opt(CRD).await)?.flatten();
     let namespace = permitted(namespaces.get_opt(namespace).await)?.flatten();
+
     let metadata = [definition.map(|it| it.metadata), namespace.map(|it| it.metadata)];
     Ok(metadata.into_iter().flatten().any(|it| it.deletion_timestamp.is_some()))
 }
@@ -48,7 +49,7 @@ pub async fn is_crd_deleted(name: &str, context: &Context) -> Result<bool, kube:
     Ok(found.is_some_and(|it| it.is_none_or(|it| it.metadata.deletion_timestamp.is_some())))
 }
 
-/// Releases deleted resources without changing Kafka. Their Secrets stay.
+/// Removes the finalizers of deleted resources without changing Kafka. Their Secrets stay.
 ///
 /// # Errors
 /// The API server rejects a write.
@@ -65,7 +66,8 @@ pub async fn let_go(
     Ok(())
 }
 
-/// Releases the deleted resources of a cluster that is gone. Their users are revoked if it comes back.
+/// Finalizes the deleted resources of a cluster that no longer exists. Their users are revoked if it is
+/// restored.
 ///
 /// # Errors
 /// The API server does not respond, or rejects a write.
@@ -78,6 +80,7 @@ pub async fn without_cluster(
     if deleted().next().is_none() || go_with_others(&input.key.namespace, context).await? {
         return let_go(&input.users, known, context).await;
     }
+
     let owners = tombstone::owners(&input.key, context).await?;
     for user in deleted() {
         if let Some(known) =
@@ -91,7 +94,7 @@ pub async fn without_cluster(
     Ok(())
 }
 
-/// Ends the errands of users that the cluster has forgotten, and takes Secrets away that are of no use.
+/// Completes deletions and renames after the cleanup in Kafka, and deletes Secrets that are no longer needed.
 pub async fn finish(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     for work in works.iter_mut().filter(|it| it.goes_on() && !revocation::is_due(it.user, it.known)) {
         let is_forgotten = work.action == UserAction::Forget && work.known.is_held;
@@ -102,6 +105,7 @@ pub async fn finish(pass: &Pass<'_>, works: &mut [Work<'_>]) {
             work.failed(error);
             continue;
         }
+
         match work.action {
             UserAction::Forget if work.known.is_held => {
                 if let Err(error) = release(work.user, work.known, pass.context).await {
@@ -114,7 +118,7 @@ pub async fn finish(pass: &Pass<'_>, works: &mut [Work<'_>]) {
                     );
                 }
             }
-            // The status is written when the user is settled under its new name.
+            // The status is written when the user is reconciled under its new name.
             UserAction::Rename => {
                 let status = std::mem::take(&mut work.known.status);
                 work.known.status = KafkaUserStatus {
@@ -133,6 +137,7 @@ pub(super) async fn delete_secret(user: &KafkaUser, context: &Context) -> Result
     let namespace = user.namespace().unwrap_or_default();
     let name = user.name_any();
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &namespace);
+
     let found = api.get_opt(&name).await?.filter(|it| is_ours(it, &user.spec.cluster));
     if let Some(uid) = found.and_then(|it| it.uid()) {
         context.writer.delete::<Secret>(&namespace, &name, uid).await?;
@@ -140,10 +145,10 @@ pub(super) async fn delete_secret(user: &KafkaUser, context: &Context) -> Result
     Ok(())
 }
 
-/// Has the resource stay until the cluster has forgotten its user.
+/// Adds the finalizer, so that the resource stays until its user is removed from Kafka.
 ///
 /// # Errors
-/// The API server does not take it.
+/// The API server rejects the write.
 pub async fn hold(user: &KafkaUser, known: &mut Known, context: &Context) -> Result<(), PassError> {
     if !known.is_held {
         set_finalizer(user, true, context).await?;
@@ -152,7 +157,7 @@ pub async fn hold(user: &KafkaUser, known: &mut Known, context: &Context) -> Res
     Ok(())
 }
 
-/// Adds the finalizer again where a client has removed it. That does not wait for Kafka.
+/// Adds the finalizer again if a client has removed it. This does not depend on Kafka being available.
 ///
 /// # Errors
 /// The first write that failed. The others are still tried.
@@ -170,7 +175,6 @@ pub async fn restore_finalizers(
     result
 }
 
-/// Removes the finalizer.
 pub(super) async fn release(user: &KafkaUser, known: &mut Known, context: &Context) -> Result<(), PassError> {
     if !known.is_removed {
         set_finalizer(user, false, context).await?;
@@ -179,8 +183,8 @@ pub(super) async fn release(user: &KafkaUser, known: &mut Known, context: &Conte
     Ok(())
 }
 
-/// Of this very resource. Where somebody has changed it since it was seen, that is read first: the list has
-/// the finalizers of others, too.
+/// Adds or removes the finalizer on the resource with this UID. The patch replaces the whole list, including
+/// other controllers' finalizers, so a conflict is retried with a freshly read resource.
 async fn set_finalizer(user: &KafkaUser, is_held: bool, context: &Context) -> Result<(), PassError> {
     let namespace = user.namespace().unwrap_or_default();
     let name = user.name_any();
@@ -191,6 +195,7 @@ async fn set_finalizer(user: &KafkaUser, is_held: bool, context: &Context) -> Re
         let metadata = json!({"uid": uid, "resourceVersion": resource_version, "finalizers": finalizers});
         context.writer.amend::<KafkaUser>(&namespace, &name, &json!({ "metadata": metadata })).await
     };
+
     let Err(error) = set(user).await else { return Ok(()) };
     let api: Api<KafkaUser> = Api::namespaced(context.writer.client().clone(), &namespace);
     match api.get_opt(&name).await?.filter(|it| it.uid() == user.uid()) {

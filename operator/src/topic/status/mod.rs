@@ -15,23 +15,23 @@ use ottla_api::{KafkaTopic, conditions::State};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::Semaphore;
 
-/// Statuses of topics on their way to the API server at a time, over all clusters. What is about clusters
-/// goes beside them.
+/// Limit on concurrent topic status writes across all clusters. Writes for `KafkaCluster`s do not count
+/// toward it.
 pub const AT_ONCE: usize = 8;
-/// Topics that one pass has events about. Of many at once each has its own condition, and no event.
+/// Limit on the events that one batch publishes. Further topics get only their condition.
 const EVENTS: usize = 10;
 
-/// Resources whose status was not taken, and when.
+/// Resources whose last status write failed, with the time of the failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Silent(BTreeMap<Box<str>, Duration>);
 
 impl Silent {
-    /// Whether there is no use in writing this one's now.
+    /// Whether status writes for this resource are still in backoff.
     pub fn is(&self, name: &str, now: Duration) -> bool {
         self.0.get(name).is_some_and(|at| now.saturating_sub(*at) < REFUSED_FOR)
     }
 
-    /// Whether any is to be tried again later.
+    /// Whether no write is waiting for a retry.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -44,10 +44,10 @@ impl Silent {
 /// Name and UID of a resource whose status was written, and that status.
 pub type Told = (Box<str>, Box<str>, StatusDigest);
 
-/// Writes the statuses. One that is not taken is noted, and keeps no other from being written.
+/// Writes the statuses. A failed write puts its resource into backoff, and does not block the others.
 ///
 /// # Errors
-/// When this instance may not write any more.
+/// Fails if this instance is no longer the leader.
 pub async fn tell(
     input: &Input,
     updates: Vec<StatusUpdate<'_>>,
@@ -56,6 +56,7 @@ pub async fn tell(
     context: &Context,
 ) -> Result<(), WriteError> {
     silent.forget_old(input.now);
+
     let mut events = Vec::new();
     let mut failed = None;
     let mut updates = updates.into_iter();
@@ -65,6 +66,7 @@ pub async fn tell(
         writes.extend(
             updates.by_ref().take(begun).map(|it| write(&input.key.namespace, it, &input.writes, context)),
         );
+
         let Some((update, result)) = writes.next().await else { break };
         match result {
             Ok(()) => {
@@ -84,6 +86,7 @@ pub async fn tell(
             }
         }
     }
+
     if let Some(error) = failed {
         let cluster = &input.key.name;
         let topics = silent.0.len();
@@ -92,6 +95,7 @@ pub async fn tell(
             "failed to update KafkaTopic status; will retry"
         );
     }
+
     for update in events {
         publish(&input.key.namespace, &update, context).await;
     }
@@ -104,7 +108,7 @@ async fn write<'a>(
     writes: &Semaphore,
     context: &Context,
 ) -> (StatusUpdate<'a>, Result<(), WriteError>) {
-    // It is never closed.
+    // Acquiring cannot fail, because the semaphore is never closed.
     let _turn = writes.acquire().await;
     let (namespace, name) = update.topic.location(namespace);
     let result = context.writer.status::<KafkaTopic>(namespace, name, &update.status).await;

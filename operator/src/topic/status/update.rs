@@ -1,34 +1,34 @@
-//! What is to be said to one topic.
+//! Builds the next status of a `KafkaTopic`.
 
 use super::digest::StatusDigest;
 use crate::topic::resource::{Overrides, Topic};
 use jiff::Timestamp;
 use ottla_api::{KafkaTopicStatus, conditions::Outcome, ids::Uuid};
 
-/// What is known of the topic in Kafka that a resource is about.
+/// The observed state of a resource's topic in Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InKafka {
-    /// Nothing, or it is another resource's.
+    /// The topic was not observed, or belongs to another resource.
     Unknown,
-    /// It is not there.
+    /// The topic does not exist.
     Missing,
-    /// Its id, and how many partitions it has.
+    /// The topic exists, with this ID and partition count.
     There(Uuid, i32),
 }
 
-/// A status that says something new.
+/// A status that differs from the resource's current one.
 #[derive(Debug)]
 pub struct StatusUpdate<'a> {
-    /// Whose.
+    /// The resource to update.
     pub topic: &'a Topic,
-    /// The status.
+    /// The new status.
     pub status: KafkaTopicStatus,
-    /// What it comes from.
+    /// The outcome that the status reports.
     pub outcome: Outcome,
 }
 
 impl<'a> StatusUpdate<'a> {
-    /// None where the topic's status says the same already.
+    /// Returns `None` if the resource already has this status.
     pub fn new(
         topic: &'a Topic,
         outcome: Outcome,
@@ -49,10 +49,11 @@ impl<'a> StatusUpdate<'a> {
             adopted_config: adopted.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
             resource_uid: Some(topic.uid.to_string()),
         };
+
         (!topic.status_digest.is_same(&StatusDigest::of(&status))).then_some(Self { topic, status, outcome })
     }
 
-    /// The same with what the status has of the topic in Kafka.
+    /// Like `new`, but keeps the topic ID, partition count and adopted config of the current status.
     pub fn about_the_rest(topic: &'a Topic, outcome: Outcome, at: Timestamp) -> Option<Self> {
         Self::new(topic, outcome, topic.status_digest.found(), topic.status_digest.adopted_config(), at)
     }

@@ -54,6 +54,7 @@ pub fn claims<'a>(
     let mut owned: Vec<_> =
         resolved.filter_map(|claim| Some((tenant_of(claim.owner, grants)?, claim))).collect();
     owned.sort_by_key(|(_, claim)| claim.owner.created);
+
     let mut usages = BTreeMap::new();
     for (tenant, claim) in owned {
         let topic = claim.owner;
@@ -74,8 +75,10 @@ pub fn claims<'a>(
             let message = result.err()?;
             Some(Refusal { reason: LIMIT_EXCEEDED, message })
         };
+
         claim.refusal = suspended.or_else(forbidden).or_else(exceeding).map(Box::new);
     }
+
     claims
 }
 
@@ -153,6 +156,7 @@ fn forbidden_config(topic: &Topic, tenant: &KafkaTenant) -> Option<String> {
     if config.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_CONFIG_BYTES {
         return Some(format!("spec.config: a tenant's topic may have {MAX_CONFIG_BYTES} bytes; shorten it"));
     }
+
     let default = TopicConfigPolicy::default();
     let policy = tenant.spec.topic_config.as_ref().unwrap_or(&default);
     config.iter().find_map(|(key, value)| {
@@ -166,12 +170,14 @@ fn forbidden_property(key: &str, value: &str, policy: &TopicConfigPolicy) -> Opt
         let is_within = value.trim().parse().is_ok_and(|it| (0..=*max).contains(&it) || inherits(key, it));
         return (!is_within).then(|| format!("allows at most {max}, not {value}; lower it"));
     }
+
     let Some(allowed) = &policy.allowed else {
         // Empty partitions would fill the disks, or an internal property would override a limited one.
         let is_unsafe = key.starts_with("internal.")
             || (key == "preallocate" && value.trim().eq_ignore_ascii_case("true"));
         return is_unsafe.then(|| "does not list it in spec.topicConfig.allowed; remove it".to_owned());
     };
+
     allowed.iter().all(|it| it != key).then(|| {
         let all = Vec::from_iter(allowed.iter().chain(policy.max.keys()).map(String::as_str)).join(", ");
         format!("allows only these properties: [{all}]")
@@ -210,6 +216,7 @@ fn reserve(more: TenantUsage, usage: &mut TenantUsage, tenant: &KafkaTenant) -> 
             ));
         }
     }
+
     usage.topics += more.topics;
     usage.partitions = usage.partitions.saturating_add(more.partitions);
     Ok(())

@@ -70,6 +70,7 @@ fn properties_that_can_harm_other_tenants_must_be_listed() {
         |spec, config| reasons(spec, &[topic("red", "red.a", 0, &json!({"config": config}))], &[])[0];
     let open = json!({});
     let listed = json!({"topicConfig": {"allowed": ["preallocate", "cleanup.policy"]}});
+
     assert_eq!(reason(&open, json!({"preallocate": false, "segment.bytes": 1 << 20})), "");
     assert_eq!(reason(&open, json!({"preallocate": " TRUE"})), NOT_PERMITTED);
     assert_eq!(reason(&open, json!({"internal.segment.bytes": 100})), NOT_PERMITTED);
@@ -91,6 +92,7 @@ fn the_clusters_own_namespace_wins_a_conflict_and_decides_on_readers() {
 fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
     const PREFIXES: [&str; 6] = ["a.", "a_", "a.b.", "a-", "b.", "ab."];
     const NAMESPACES: [&str; 3] = ["red", "blue", "green"];
+
     let mut applied = 0;
     for seed in 0..2_000 {
         let dice = &mut Dice::new(seed);
@@ -98,6 +100,7 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
             |dice: &mut Dice| format!("{}{}", PREFIXES[dice.below(6)], ["", "x", "b.x"][dice.below(3)]);
         let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[dice.below(6)]}));
         let tenants: Vec<_> = [("red", 2), ("blue", 1)].map(grant).into();
+
         let resource = |index| {
             let mut spec = json!({"topicName": name(dice), "readers": ["green"]});
             if dice.one_in(2) {
@@ -107,8 +110,10 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
             topic(NAMESPACES[dice.below(3)], &format!("t{index}"), 0, &spec)
         };
         let topics: Vec<_> = (0..8).map(resource).collect();
+
         let claims =
             claims(&topics, Some(&Grants::new(&secured_cluster(), tenants.clone(), &image(&[]))), None, 1);
+
         // A name belongs to the oldest tenant whose prefix it has, if `.` and `_` are the same.
         let owns = |topic: &Topic, name: &str| {
             let unified = |text: &str| text.replace('_', ".");
@@ -124,6 +129,7 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
             }
         }
     }
+
     assert!(applied > 100, "only {applied} restores were admitted");
 }
 

@@ -1,4 +1,4 @@
-//! The certificate of a user: signed by the cluster's authority for clients, and made anew in good time.
+//! A user's client certificate. It is signed by the clients CA, and renewed before it expires.
 
 use super::secret::text;
 use crate::certificates::{CertificateAuthority, DAY, Due, Facts, IssueError, Signed, Wanted, key_store};
@@ -9,32 +9,32 @@ use ottla_client::admin::Purpose;
 use rcgen::KeyPair;
 use std::collections::BTreeSet;
 
-/// Keys of the Secret, as Strimzi has them.
+/// The Secret key of the certificate. This and the following keys match Strimzi's.
 pub const CERTIFICATE: &str = "user.crt";
 /// The private key, PKCS#8.
 pub const KEY: &str = "user.key";
-/// Both, for Java.
+/// The certificate and private key as a PKCS#12 key store, for Java clients.
 pub const STORE: &str = "user.p12";
-/// Of that file.
+/// The password of the key store.
 pub const STORE_PASSWORD: &str = "user.password";
 
-/// How long one lasts, in days, and how long before its end there is a new one.
+/// Defaults of `validityDays` and `renewalDays`.
 const VALIDITY: i32 = 365;
 const RENEWAL: i32 = 30;
 
-/// A certificate with all that belongs to it.
+/// A client certificate with its private key, key store and CA certificates.
 pub struct Certified {
     /// The certificate and its key.
     pub signed: Signed,
-    /// The same as PKCS12.
+    /// The certificate and its key as a PKCS#12 key store.
     pub store: Vec<u8>,
-    /// Of that file.
+    /// The password of the key store.
     pub store_password: String,
-    /// Who signs, PEM.
+    /// The trusted clients CA certificates, as PEM.
     pub authorities: String,
 }
 
-/// What the certificate of the user `name` is to be.
+/// The desired properties of the certificate of user `name`.
 pub fn wanted(name: &str, authentication: &Authentication) -> Wanted {
     let days = |days: i32| i64::from(days) * DAY;
     Wanted {
@@ -48,10 +48,10 @@ pub fn wanted(name: &str, authentication: &Authentication) -> Wanted {
 }
 
 impl Certified {
-    /// What the user's Secret has; or why there is to be another one.
+    /// Reads the certificate from the user's Secret.
     ///
     /// # Errors
-    /// Why.
+    /// Returns the reason why a new certificate must be issued.
     pub fn read(
         secret: Option<&Secret>,
         wanted: &Wanted,
@@ -64,6 +64,7 @@ impl Certified {
         if let Some(due) = wanted.due(there, authority, now) {
             return Err(due);
         }
+
         let store = secret.and_then(|it| it.data.as_ref()?.get(STORE)).map(|it| it.0.clone());
         let ((certificate, key), store, store_password) =
             signed.zip(store).zip(part(STORE_PASSWORD)).map(|((a, b), c)| (a, b, c)).ok_or(Due::Missing)?;
@@ -71,10 +72,10 @@ impl Certified {
         Ok(Self { signed, store, store_password, authorities: authority.trusted() })
     }
 
-    /// A new one.
+    /// Issues a certificate with a new private key.
     ///
     /// # Errors
-    /// It cannot be made.
+    /// Fails if key generation, signing or building the key store fails.
     pub fn issue(
         wanted: &Wanted,
         authority: &CertificateAuthority,
@@ -87,7 +88,7 @@ impl Certified {
         Ok(Self { signed, store, store_password, authorities: authority.trusted() })
     }
 
-    /// When it ends.
+    /// The expiry time.
     pub fn not_after(&self) -> Option<Timestamp> {
         Some(Facts::read(&self.signed.certificate)?.not_after)
     }
@@ -126,6 +127,7 @@ mod tests {
         );
         let wanted = wanted("ada", ada.spec.authentication.as_ref().unwrap());
         let authority = authority();
+
         let first = Certified::issue(&wanted, &authority, at(0), "p".to_owned()).unwrap();
         assert_eq!(first.not_after(), Some(at(90)));
         let mut there = secret::secret(
@@ -141,6 +143,7 @@ mod tests {
         assert_eq!(read(&there, 70, &authority).err(), Some(Due::Old));
         assert!(matches!(read(&there, 1, &self::authority()).err(), Some(Due::Invalid(_))));
         assert_eq!(Certified::read(None, &wanted, &authority, at(1)).err(), Some(Due::Missing));
+
         there.data.as_mut().unwrap().remove(STORE);
         assert_eq!(read(&there, 1, &authority).err(), Some(Due::Missing));
     }

@@ -50,8 +50,8 @@ impl ClientListener {
 }
 
 impl ClientListeners {
-    /// The listener for users of this type, one inside the Kubernetes cluster first. Among those, a
-    /// listener of type `sasl` comes last, so that adding one moves no clients.
+    /// The listener for users of this type, preferring internal ones. On a tie, a listener of type `sasl`
+    /// comes last, so that adding one does not move existing clients.
     pub fn of(&self, type_: AuthenticationType) -> Option<&ClientListener> {
         let type_ = if type_ == AuthenticationType::TlsExternal { AuthenticationType::Tls } else { type_ };
         let accepts = |it: &&ClientListener| it.asks_for == Some(type_) || is_accepted(type_, &it.mechanisms);
@@ -59,10 +59,10 @@ impl ClientListeners {
     }
 }
 
-/// Reads what clients of `cluster` need to know. `secret` is the last copy of its CA bundle.
+/// Reads the connection settings for clients of `cluster`. `secret` caches its CA bundle.
 ///
 /// # Errors
-/// The API server does not answer.
+/// Fails if the CA Secret cannot be read.
 pub async fn read(
     cluster: &KafkaCluster,
     secret: &mut Option<Secret>,
@@ -77,6 +77,7 @@ pub async fn read(
         let trusted = secret.as_ref().and_then(|it| text(it, names::AUTHORITIES_FILE));
         authorities.push_str(trusted.unwrap_or_default());
     }
+
     Ok(ClientListeners {
         listeners,
         credentials: credentials(cluster),
@@ -132,6 +133,7 @@ fn listeners(cluster: &KafkaCluster) -> Vec<ClientListener> {
             is_inside: listener.type_ == ListenerType::Internal,
         })
     };
+
     cluster.spec.listeners.iter().filter_map(client_listener).collect()
 }
 
@@ -166,6 +168,7 @@ mod tests {
             client_listener("certified", Some(Tls), false),
         ];
         let client_listeners = ClientListeners { listeners, ..ClientListeners::default() };
+
         let found = |type_| client_listeners.of(type_).map(|it| &*it.bootstrap);
         assert_eq!(found(ScramSha512), Some("inside"));
         assert_eq!((found(Tls), found(TlsExternal)), (Some("certified"), Some("certified")));
@@ -190,6 +193,7 @@ mod tests {
         });
         assert_eq!(listeners(&cluster), []);
         assert!(has_listener(&cluster, TlsExternal) && !has_listener(&cluster, ScramSha512));
+
         let told =
             json!({"listeners": [{"name": "internal", "type": "internal", "bootstrapServers": "demo:9092"}]});
         cluster.status = Some(serde_json::from_value(told).unwrap());

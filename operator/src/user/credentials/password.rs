@@ -1,5 +1,5 @@
-//! Which password a user has: that of the Secret which the resource names, else that of the user's own
-//! Secret, else a new one. One that there is, is never replaced by one that is made up.
+//! Selects a user's password. In order of precedence, it comes from the user-provided Secret, from the user's
+//! own Secret, or is generated. A generated password never replaces an existing one.
 
 use super::secret::{PASSWORD, USER_OF, is_ours, text};
 use crate::ids;
@@ -7,16 +7,16 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt};
 use ottla_api::{KafkaUser, conditions::Outcome, names};
 
-/// Characters of a password, and of how many kinds each is.
+/// Length of a generated password, in characters.
 const LENGTH: usize = 32;
 const KINDS: &[u8; 62] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
-/// The Secrets of a user as they are.
+/// The current Secrets of a user.
 #[derive(Default)]
 pub struct Secrets {
-    /// The one that is made for the user, or whatever has its name.
+    /// The Secret with the resource's name. The operator may not be its owner.
     pub own: Option<Secret>,
-    /// The one that the resource names for the password.
+    /// The Secret that `spec.authentication.password` refers to.
     pub given: Option<Secret>,
 }
 
@@ -24,7 +24,7 @@ impl Secrets {
     /// Reads them consistently. A stale copy from the API server's cache would bring back an old password.
     ///
     /// # Errors
-    /// It does not answer.
+    /// Fails if a request to the API server fails.
     pub async fn read(user: &KafkaUser, client: &Client) -> Result<Self, kube::Error> {
         let api: Api<Secret> = Api::namespaced(client.clone(), &user.namespace().unwrap_or_default());
         let given = match source(user) {
@@ -34,20 +34,21 @@ impl Secrets {
         Ok(Self { own: api.get_opt(&user.name_any()).await?, given })
     }
 
-    /// Which contents they have.
+    /// The `resourceVersion` of each Secret.
     pub fn versions(&self) -> [Option<String>; 2] {
         [&self.own, &self.given].map(|it| it.as_ref().and_then(Secret::resource_version))
     }
 }
 
-/// Whether the Secret of the user's name may be written.
+/// Checks that the operator may write the Secret with the resource's name.
 ///
 /// # Errors
-/// What is to be told where it is somebody else's.
+/// Returns the outcome to report if the Secret exists and is not managed by the operator.
 pub fn refuse_foreign(user: &KafkaUser, secrets: &Secrets) -> Result<(), Outcome> {
     if secrets.own.as_ref().is_none_or(|it| is_ours(it, &user.spec.cluster)) {
         return Ok(());
     }
+
     let name = user.name_any();
     let message = format!(
         "Secret {name} already exists and does not belong to this KafkaUser: rename or delete the Secret, \
@@ -56,17 +57,17 @@ pub fn refuse_foreign(user: &KafkaUser, secrets: &Secrets) -> Result<(), Outcome
     Err(Outcome::degraded("NameTaken", message, false))
 }
 
-/// Name and key of the Secret that the resource names.
+/// The Secret name and key in `spec.authentication.password`.
 pub fn source(user: &KafkaUser) -> Option<(&str, &str)> {
     let source = &user.spec.authentication.as_ref()?.password.as_ref()?.value_from.secret_key_ref;
     Some((&source.name, &source.key))
 }
 
-/// The password; none where one is to be made up. `is_foreign` says that the cluster has a password of this
-/// user which is not this resource's.
+/// Returns the password, or `None` if one must be generated. `is_foreign` means that the user has a password
+/// in Kafka that this resource did not create.
 ///
 /// # Errors
-/// What is to be told where there cannot be one.
+/// Returns the outcome to report if there is no usable password and none may be generated.
 pub fn find<'a>(
     user: &KafkaUser,
     secrets: &'a Secrets,
@@ -85,6 +86,7 @@ pub fn find<'a>(
         if !secret.data.iter().any(|it| it.contains_key(key)) {
             return wrong("SecretNotFound", format!("{field}: Secret {name} has no key {key}"));
         }
+
         return match text(secret, key).filter(|it| is_usable(it)) {
             Some(password) => Ok(Some(password)),
             None => {
@@ -94,10 +96,12 @@ pub fn find<'a>(
             }
         };
     }
+
     if let Some(password) = secrets.own.as_ref().and_then(|it| text(it, PASSWORD)).filter(|it| is_usable(it))
     {
         return Ok(Some(password));
     }
+
     if is_foreign {
         let name = user.username();
         let message = format!(
@@ -106,6 +110,7 @@ pub fn find<'a>(
         );
         return wrong("PasswordExists", message);
     }
+
     Ok(None)
 }
 
@@ -115,6 +120,7 @@ fn is_reserved(secret: &Secret, key: &str, cluster: &str) -> bool {
     if labels.contains_key(USER_OF) {
         return key != PASSWORD;
     }
+
     // A restore can lose labels.
     let shared = [
         names::authority_secret,
@@ -130,13 +136,13 @@ fn is_usable(password: &str) -> bool {
     !password.is_empty() && !password.contains(char::is_control)
 }
 
-/// A new one of `random` bytes.
+/// Generates a password from the bytes that `random` supplies.
 pub fn made_up(mut random: impl FnMut(&mut [u8])) -> String {
     let mut password = String::new();
     while password.len() < LENGTH {
         let mut byte = [0];
         random(&mut byte);
-        // The rest would make some more likely than others.
+        // Discard the highest values to avoid modulo bias.
         let kind = byte.first().filter(|it| usize::from(**it) < 4 * KINDS.len());
         let character = kind.and_then(|it| KINDS.get(usize::from(*it) % KINDS.len()));
         password.extend(character.map(|it| char::from(*it)));
@@ -144,7 +150,7 @@ pub fn made_up(mut random: impl FnMut(&mut [u8])) -> String {
     password
 }
 
-/// A new one.
+/// Generates a random password.
 pub fn fresh() -> String {
     made_up(ids::fill)
 }
@@ -178,6 +184,7 @@ mod tests {
         let secrets = Secrets { own: own(), given: holding("word", "chosen") };
         assert_eq!(find(&given(), &secrets, true), Ok(Some("chosen")));
         assert_eq!(reason(&given(), &Secrets { own: own(), given: None }, false), "SecretNotFound");
+
         for (key, value, expected) in [
             ("another", "chosen", "SecretNotFound"),
             ("word", "chosen\n", "InvalidPassword"),
@@ -205,6 +212,7 @@ mod tests {
                 "InvalidPassword"
             );
         }
+
         assert!(!is_reserved(&holding(PASSWORD, "shared").unwrap(), PASSWORD, "demo"));
     }
 
@@ -215,6 +223,7 @@ mod tests {
         assert_eq!(find(&user, &there, true), Ok(Some("old")));
         assert_eq!(find(&user, &Secrets::default(), false), Ok(None), "the first one");
         assert_eq!(reason(&user, &Secrets::default(), true), "PasswordExists");
+
         let emptied = Secrets { own: holding("password", ""), given: None };
         assert_eq!(find(&user, &emptied, false), Ok(None));
     }
@@ -224,6 +233,7 @@ mod tests {
         let mut foreign = holding("password", "theirs");
         foreign.as_mut().unwrap().metadata.labels = None;
         let secrets = Secrets { own: foreign, given: None };
+
         assert_eq!(refuse_foreign(&given(), &secrets).unwrap_err().reason, "NameTaken");
         assert_eq!(refuse_foreign(&given(), &Secrets::default()), Ok(()));
     }
@@ -235,6 +245,7 @@ mod tests {
             next = next.wrapping_add(97);
             bytes.fill(next);
         });
+
         assert_eq!(password.len(), LENGTH);
         assert!(password.bytes().all(|it| it.is_ascii_alphanumeric()), "{password}");
         assert_ne!(fresh(), fresh());

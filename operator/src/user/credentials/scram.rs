@@ -1,7 +1,7 @@
-//! What Kafka keeps of a password (RFC 5802), made and compared.
+//! Creates and verifies SCRAM credentials (RFC 5802).
 //!
-//! A stored password is compared by hashing with the salt that it has: what is the same is not written again,
-//! which a new salt each time would make impossible to tell.
+//! To avoid rewriting an unchanged credential, the password is hashed with the stored salt and compared. With
+//! a new salt, the hashes would always differ.
 
 use crate::{kafka::Salted, memo};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -10,13 +10,12 @@ use ottla_client::ScramHash;
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::num::NonZeroU32;
 
-/// The fewest that Kafka takes, and what its tools choose. Passwords made here need no more: nobody guesses
-/// them.
+/// Kafka's minimum, and the default of its tools. It is enough for generated passwords, which cannot be
+/// guessed.
 const ITERATIONS: i32 = 4096;
-/// Bytes of a salt.
 const SALT: usize = 24;
 
-/// A way to hash.
+/// A SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
     /// `SCRAM-SHA-256`.
@@ -26,7 +25,7 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// That of users with passwords.
+    /// The mechanism of an authentication type. `None` for the types without a password.
     pub fn of(type_: AuthenticationType) -> Option<Self> {
         match type_ {
             AuthenticationType::ScramSha256 => Some(Self::Sha256),
@@ -35,7 +34,7 @@ impl Mechanism {
         }
     }
 
-    /// `ScramMechanism`.
+    /// The protocol code, as in Kafka's `ScramMechanism`.
     pub fn code(self) -> i8 {
         match self {
             Self::Sha256 => 1,
@@ -51,7 +50,7 @@ impl Mechanism {
         Salted { salt, iterations: ITERATIONS, password: hashed }
     }
 
-    /// Whether what the cluster has is of this password.
+    /// Whether the stored credential was derived from this password.
     pub fn is_of(self, stored: &UserScramCredentialRecord, password: &str) -> bool {
         let hashed = self.hash(password, &stored.salt, stored.iterations);
         let stored_key = self.by().stored_key(&self.by().client_key(&hashed));
@@ -90,6 +89,7 @@ mod tests {
             iterations: 4096,
             ..Default::default()
         };
+
         assert!(Mechanism::Sha256.is_of(&stored, "pencil"));
         assert!(!Mechanism::Sha256.is_of(&stored, "Pencil"));
         assert!(!Mechanism::Sha512.is_of(&stored, "pencil"));
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn any_salt_and_number_of_iterations_does() {
-        // By Python's hashlib.
+        // Computed with Python's hashlib.
         let stored_key = "8db1c47f1892c1b6e64fb69b38bbc078410bfa06e6ff170f86ac292d206378357a5ca6c059d88c21860a73f901da7238059027a3171b40d51f90879df766a7be";
         let stored = UserScramCredentialRecord {
             salt: (0..16).collect(),
@@ -106,6 +106,7 @@ mod tests {
             ..Default::default()
         };
         assert!(Mechanism::Sha512.is_of(&stored, "pencil"));
+
         let nonsense = UserScramCredentialRecord { iterations: -1, ..stored };
         assert!(!Mechanism::Sha512.is_of(&nonsense, "pencil"));
     }

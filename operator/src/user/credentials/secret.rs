@@ -1,7 +1,7 @@
-//! The Secret of a user: what its clients need, under the names that Strimzi gives it, and as files that work
-//! as they are.
+//! Builds a user's Secret: the credentials under Strimzi's key names, and a ready-to-use client
+//! configuration.
 //!
-//! It has no owner: where resources vanish with their definition, users keep their passwords.
+//! The Secret has no owner reference, so that users keep their passwords if the CRD is deleted.
 
 use super::{
     certificate::{self, Certified},
@@ -14,13 +14,13 @@ use kube::ResourceExt;
 use ottla_api::{KafkaUser, cluster::SaslMechanism, names::FIELD_MANAGER, user::AuthenticationType};
 use std::collections::BTreeMap;
 
-/// Label: name of the `KafkaCluster` whose user it is for. Not that of the cluster's own objects: no user's
-/// name may stand for one of these.
+/// Label: name of the user's `KafkaCluster`. It differs from the label of the cluster's own objects, so that
+/// a user with the same name as one of the cluster's Secrets cannot take that Secret over.
 pub const USER_OF: &str = "ottla.dev/user-of";
 /// Key of the password.
 pub const PASSWORD: &str = "password";
 
-/// With what a user proves who it is.
+/// The credential with which a user authenticates.
 pub enum Proof<'a> {
     /// A password.
     Password(AuthenticationType, &'a str),
@@ -28,10 +28,10 @@ pub enum Proof<'a> {
     Certificate(&'a Certified),
 }
 
-/// What a Secret holds.
+/// The `data` of a Secret.
 pub type Data = BTreeMap<String, ByteString>;
 
-/// Whether it was made for a user of this cluster.
+/// Whether the operator created the Secret for a user of this cluster.
 pub fn is_ours(secret: &Secret, cluster: &str) -> bool {
     secret.labels().get(USER_OF).is_some_and(|it| it == cluster)
         && secret.labels().get("app.kubernetes.io/managed-by").is_some_and(|it| it == FIELD_MANAGER)
@@ -46,6 +46,7 @@ pub fn secret(user: &KafkaUser, data: Data) -> Secret {
         (USER_OF, &user.spec.cluster),
     ];
     let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
+
     Secret {
         metadata: ObjectMeta {
             name: Some(user.name_any()),
@@ -60,7 +61,7 @@ pub fn secret(user: &KafkaUser, data: Data) -> Secret {
     }
 }
 
-/// Whether `present` has all that `wanted` says.
+/// Whether `present` has the data of `wanted`, and at least its labels and annotations.
 pub fn is_as(present: &Secret, wanted: &Secret) -> bool {
     let has = |present: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>| {
         wanted.iter().all(|(key, value)| present.get(key) == Some(value))
@@ -70,7 +71,7 @@ pub fn is_as(present: &Secret, wanted: &Secret) -> bool {
         && has(present.annotations(), wanted.annotations())
 }
 
-/// What the Secret of a user holds. Without a listener that takes the proof there is nowhere to connect.
+/// Builds the data of a user's Secret. Connection settings are omitted if no listener accepts the credential.
 pub fn data(username: &str, proof: &Proof<'_>, client_listeners: &ClientListeners) -> Data {
     let (type_, mut data, settings) = match proof {
         Proof::Password(type_, password) => {
@@ -83,6 +84,7 @@ pub fn data(username: &str, proof: &Proof<'_>, client_listeners: &ClientListener
             (AuthenticationType::Tls, with_certificate(certified), key_store(&certified.signed))
         }
     };
+
     if let Some(client_listener) = client_listeners.of(type_) {
         let mut all = vec![
             ("bootstrap.servers", client_listener.bootstrap.clone()),
@@ -93,9 +95,11 @@ pub fn data(username: &str, proof: &Proof<'_>, client_listeners: &ClientListener
             all.extend(trust(&client_listeners.authorities));
             data.insert("cluster-ca.crt".to_owned(), bytes(&client_listeners.authorities));
         }
+
         data.insert("bootstrap.servers".to_owned(), bytes(&client_listener.bootstrap));
         data.insert("client.properties".to_owned(), bytes(&properties(&all)));
     }
+
     data
 }
 
@@ -122,7 +126,7 @@ fn protocol(proof: &Proof<'_>, client_listener: &ClientListener) -> String {
     protocol.to_owned()
 }
 
-/// Settings of Java's clients, here and below.
+/// Java client properties.
 type Settings = Vec<(&'static str, String)>;
 
 fn login(mechanism: SaslMechanism, jaas: String) -> Settings {
@@ -153,7 +157,7 @@ fn jaas(mechanism: SaslMechanism, username: &str, password: &str) -> String {
     format!("{module} required username=\"{}\" password=\"{}\";", quoted(username), quoted(password))
 }
 
-/// A file as Java reads it: backslashes and ends of lines are escaped, and what is not ASCII.
+/// Renders a Java properties file, escaping backslashes, line breaks and non-ASCII characters.
 fn properties(settings: &[(&str, String)]) -> String {
     let line =
         |(key, value): &(&str, String)| format!("{key}={}\n", value.chars().map(escaped).collect::<String>());
@@ -200,9 +204,11 @@ mod tests {
     fn a_password_comes_with_all_that_clients_need() {
         let proof = Proof::Password(AuthenticationType::ScramSha512, r#"p"\ä"#);
         let texts = texts(&proof, &client_listeners(true));
+
         assert_eq!(texts["password"], r#"p"\ä"#);
         let module = "org.apache.kafka.common.security.scram.ScramLoginModule required";
         assert_eq!(texts["sasl.jaas.config"], format!(r#"{module} username="ada" password="p\"\\ä";"#));
+
         let expected = [
             "bootstrap.servers=demo:9094",
             "security.protocol=SASL_SSL",
@@ -228,6 +234,7 @@ mod tests {
         ] {
             let mut all = client_listeners(false);
             (all.listeners[0].asks_for, all.listeners[0].mechanisms) = (None, mechanisms);
+
             let texts = texts(&Proof::Password(AuthenticationType::ScramSha256, "p"), &all);
             assert!(texts["client.properties"].contains(&format!("sasl.mechanism={name}\n")), "{name}");
             assert!(
@@ -242,6 +249,7 @@ mod tests {
         let plain = texts(&proof, &client_listeners(false));
         assert!(plain["client.properties"].contains("security.protocol=SASL_PLAINTEXT\n"));
         assert!(!plain["client.properties"].contains("truststore") && !plain.contains_key("cluster-ca.crt"));
+
         let alone = texts(&proof, &ClientListeners::default());
         assert_eq!(alone.keys().collect::<Vec<_>>(), ["password", "sasl.jaas.config"]);
     }
@@ -254,11 +262,14 @@ mod tests {
         assert!(
             is_ours(&wanted, "demo") && !is_ours(&wanted, "other") && !is_ours(&Secret::default(), "demo")
         );
+
         let mut present = wanted.clone();
         present.labels_mut().insert("more".to_owned(), "of others".to_owned());
         assert!(is_as(&present, &wanted));
+
         present.labels_mut().remove("team");
         assert!(!is_as(&present, &wanted));
+
         let changed = Secret { data: None, ..wanted.clone() };
         assert!(!is_as(&changed, &wanted));
     }

@@ -87,16 +87,16 @@ impl Topics {
     }
 
     fn put(&mut self, object: Sighted, list: Option<Option<&str>>) -> News {
-        let read = object.into_topic();
-        if let Some(shown) = list.and_then(|scope| self.lists.get_mut(&scope.map(str::to_owned))) {
-            shown.insert(match &read {
+        let parsed = object.into_topic();
+        if let Some(listed) = list.and_then(|scope| self.lists.get_mut(&scope.map(str::to_owned))) {
+            listed.insert(match &parsed {
                 Ok((key, topic)) => mark(&key.namespace, Some(&key.name), &topic.name),
                 Err(invalid) => mark_unreadable(&called(invalid)),
             });
         }
 
-        let (key, topic) = match read {
-            Ok(read) => read,
+        let (key, topic) = match parsed {
+            Ok(parsed) => parsed,
             Err(invalid) => return self.put_unreadable(invalid),
         };
         if !self.unreadable.is_empty() {
@@ -109,21 +109,21 @@ impl Topics {
             None => self.clusters.entry(key.clone()).or_default(),
         };
         let topic = ByName(Arc::new(topic));
-        let is_known = topics.get(&*topic.0.name).is_some_and(|ByName(it)| {
-            it.uid == topic.0.uid
-                && it.generation == topic.0.generation
-                && it.is_designated == topic.0.is_designated
+        let is_unchanged = topics.get(&*topic.0.name).is_some_and(|ByName(cached)| {
+            cached.uid == topic.0.uid
+                && cached.generation == topic.0.generation
+                && cached.is_designated == topic.0.is_designated
         });
 
         topics.replace(topic);
-        if is_known { News::Nothing } else { News::Topics(key) }
+        if is_unchanged { News::Nothing } else { News::Topics(key) }
     }
 
     /// Evicts the cached resource, because its topic name is no longer known.
     fn put_unreadable(&mut self, invalid: Box<InvalidObject>) -> News {
-        let called = called(&invalid);
-        self.take_out(&called.0, &called.1);
-        self.unreadable.insert(called);
+        let location = called(&invalid);
+        self.take_out(&location.0, &location.1);
+        self.unreadable.insert(location);
         News::Unreadable(invalid)
     }
 
@@ -158,21 +158,22 @@ impl Topics {
 
     /// Removes the resources of `scope` that the completed list did not include.
     fn complete(&mut self, scope: Option<&str>) -> News {
-        let shown = self.lists.remove(&scope.map(str::to_owned)).unwrap_or_default();
+        let listed = self.lists.remove(&scope.map(str::to_owned)).unwrap_or_default();
         let is_watched = |namespace: &str| scope.is_none_or(|scope| scope == namespace);
 
         let mut keys = BTreeSet::new();
         for (key, topics) in &mut self.clusters {
-            let is_in_scope = |it: &ByName| is_watched(it.0.location(&key.namespace).0);
+            let is_in_scope = |entry: &ByName| is_watched(entry.0.location(&key.namespace).0);
             if is_watched(&key.namespace) || topics.iter().any(is_in_scope) {
                 keys.insert(key.clone());
             }
-            topics.retain(|it| {
-                !is_in_scope(it) || shown.contains(&mark(&key.namespace, Some(&key.name), &it.0.name))
+            topics.retain(|entry| {
+                !is_in_scope(entry) || listed.contains(&mark(&key.namespace, Some(&key.name), &entry.0.name))
             });
         }
 
-        self.unreadable.retain(|it| !is_watched(&it.0) || shown.contains(&mark_unreadable(it)));
+        self.unreadable
+            .retain(|location| !is_watched(&location.0) || listed.contains(&mark_unreadable(location)));
         self.clusters.retain(|_, topics| !topics.is_empty());
         News::Complete(keys)
     }
@@ -185,7 +186,7 @@ impl Topics {
 
     /// Whether the namespace has resources that cannot be parsed. Such a resource might name any topic.
     pub fn has_unreadable(&self, namespace: &str) -> bool {
-        self.unreadable.iter().any(|(of, _)| of == namespace)
+        self.unreadable.iter().any(|(other, _)| other == namespace)
     }
 
     /// The clusters that the cached topics refer to.
@@ -243,7 +244,7 @@ fn located(cluster: &ClusterKey, topic: &Topic) -> (String, String) {
 }
 
 fn called(invalid: &InvalidObject) -> (String, String) {
-    let text = |it: &Option<String>| it.clone().unwrap_or_default();
+    let text = |value: &Option<String>| value.clone().unwrap_or_default();
     (text(&invalid.metadata.namespace), text(&invalid.metadata.name))
 }
 
@@ -269,27 +270,28 @@ mod tests {
     }
 
     fn names(topics: &Topics) -> BTreeSet<String> {
-        topics.of(&demo()).iter().map(|it| it.name.to_string()).collect()
+        topics.of(&demo()).iter().map(|topic| topic.name.to_string()).collect()
     }
 
     #[test]
-    fn a_status_that_was_written_is_no_news_and_a_changed_spec_is() {
+    fn a_spec_change_triggers_reconciliation_but_a_status_write_does_not() {
         let mut topics = Topics::default();
-        let mut take = |it| matches!(topics.take(None, Event::Apply(it)), News::Topics(key) if key == demo());
+        let mut triggers_reconcile =
+            |topic| matches!(topics.take(None, Event::Apply(topic)), News::Topics(key) if key == demo());
 
-        assert!(take(sighted("a", "demo", 1)));
-        assert!(!take(sighted("a", "demo", 1)));
-        assert!(take(sighted("a", "demo", 2)));
+        assert!(triggers_reconcile(sighted("a", "demo", 1)));
+        assert!(!triggers_reconcile(sighted("a", "demo", 1)));
+        assert!(triggers_reconcile(sighted("a", "demo", 2)));
 
-        let anew = json!({"metadata": {"name": "a", "namespace": "shop", "uid": "other", "generation": 2}, "spec": {"cluster": "demo"}});
-        assert!(take(serde_json::from_value(anew).unwrap()), "made anew");
+        let recreated = json!({"metadata": {"name": "a", "namespace": "shop", "uid": "other", "generation": 2}, "spec": {"cluster": "demo"}});
+        assert!(triggers_reconcile(serde_json::from_value(recreated).unwrap()), "the resource was recreated");
 
         assert!(matches!(topics.take(None, Event::Delete(sighted("a", "demo", 2))), News::Topics(_)));
         assert!(topics.is_empty());
     }
 
     #[test]
-    fn what_a_new_list_does_not_show_is_gone_once_it_is_complete() {
+    fn a_relist_removes_missing_resources_only_when_complete() {
         let mut topics = Topics::default();
         for name in ["a", "b", "c"] {
             topics.take(None, Event::Apply(sighted(name, "demo", 1)));
@@ -298,7 +300,7 @@ mod tests {
         topics.take(None, Event::Init);
         topics.take(None, Event::InitApply(sighted("a", "demo", 1)));
         topics.take(None, Event::InitApply(sighted("b", "other", 1)));
-        assert_eq!(names(&topics).len(), 3, "half a list says nothing about the rest");
+        assert_eq!(names(&topics).len(), 3, "a partial list removes nothing");
 
         let News::Complete(keys) = topics.take(None, Event::InitDone) else { panic!("a list is complete") };
         assert!(keys.contains(&demo()) && keys.len() == 2);
@@ -306,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn one_namespace_s_list_is_not_about_the_others() {
+    fn relisting_a_namespace_keeps_the_topics_of_others() {
         let mut topics = Topics::default();
         topics.take(Some("shop"), Event::Apply(sighted("a", "demo", 1)));
         topics.take(Some("elsewhere"), Event::Init);
@@ -315,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_known_until_it_can_be_or_is_gone() {
+    fn an_unreadable_resource_is_tracked_until_it_is_fixed_or_deleted() {
         let mut topics = Topics::default();
         topics.take(None, Event::Apply(sighted("a", "demo", 1)));
         assert!(matches!(topics.take(None, Event::Apply(odd("a"))), News::Unreadable(_)));

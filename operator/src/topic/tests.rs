@@ -21,12 +21,12 @@ use std::time::Duration;
 
 const TOPICS: usize = 2_000;
 
-fn name(place: usize) -> String {
-    format!("a-topic-of-some-length-{place:05}")
+fn name(index: usize) -> String {
+    format!("a-topic-of-some-length-{index:05}")
 }
 
 /// A resource as created by `kubectl apply`, with the operator's status.
-fn object(place: usize) -> Value {
+fn object(index: usize) -> Value {
     let spec = json!({"cluster": "demo", "partitions": 1, "config": {"retention.ms": 86_400_000}, "deletionPolicy": "Delete"});
     let fields = json!({"f:spec": {"f:cluster": {}, "f:config": {"f:retention.ms": {}}, "f:partitions": {}}, "f:metadata": {"f:annotations": {}}});
     let condition = |type_: &str, status: &str| {
@@ -38,8 +38,8 @@ fn object(place: usize) -> Value {
         "apiVersion": "ottla.dev/v1alpha1",
         "kind": "KafkaTopic",
         "metadata": {
-            "name": name(place), "namespace": "shop", "generation": 1, "resourceVersion": "123456",
-            "uid": format!("0f1e2d3c-4b5a-4978-8796-{place:012}"), "creationTimestamp": "2026-01-01T00:00:00Z",
+            "name": name(index), "namespace": "shop", "generation": 1, "resourceVersion": "123456",
+            "uid": format!("0f1e2d3c-4b5a-4978-8796-{index:012}"), "creationTimestamp": "2026-01-01T00:00:00Z",
             "annotations": {"kubectl.kubernetes.io/last-applied-configuration": spec.to_string()},
             "managedFields": [
                 {"manager": "kubectl", "operation": "Update", "apiVersion": "ottla.dev/v1alpha1", "fieldsType": "FieldsV1", "fieldsV1": fields},
@@ -48,7 +48,7 @@ fn object(place: usize) -> Value {
         },
         "spec": spec,
         "status": {
-            "observedGeneration": 1, "partitions": 1, "topicName": name(place), "topicId": "4L6g3nShT-eMCtK--X86sw",
+            "observedGeneration": 1, "partitions": 1, "topicName": name(index), "topicId": "4L6g3nShT-eMCtK--X86sw",
             "conditions": [condition("Ready", "True"), condition("Progressing", "False"), condition("Degraded", "False")],
         },
     })
@@ -56,8 +56,8 @@ fn object(place: usize) -> Value {
 
 fn resources() -> Topics {
     let mut topics = Topics::default();
-    for place in 0..TOPICS {
-        let text = object(place).to_string();
+    for index in 0..TOPICS {
+        let text = object(index).to_string();
         topics.take(None, Event::Apply(serde_json::from_str::<Sighted>(&text).unwrap()));
     }
     topics
@@ -73,11 +73,11 @@ fn arrived(record: impl Into<MetadataRecord>) -> MetadataRecord {
 
 fn metadata() -> MetadataImage {
     let mut image = MetadataImage::default();
-    for place in 0..TOPICS {
+    for index in 0..TOPICS {
         let mut id = [1; 16];
-        id[..8].copy_from_slice(&place.to_be_bytes());
+        id[..8].copy_from_slice(&index.to_be_bytes());
         let topic_id = Uuid::from_bytes(id);
-        let name = ottla_wire::Str::from(name(place));
+        let name = ottla_wire::Str::from(name(index));
 
         let topic = TopicRecord { name: name.clone(), topic_id, ..TopicRecord::default() };
         let partition = PartitionRecord {
@@ -103,30 +103,34 @@ fn metadata() -> MetadataImage {
 }
 
 /// Runs `build`, and returns the bytes per topic that stay allocated, along with its result.
-fn kept<T>(make: impl FnOnce() -> T) -> (usize, T) {
-    let mut made = None;
-    let bytes = measure(|| made = Some(make())).bytes_current;
-    (usize::try_from(bytes).unwrap() / TOPICS, made.unwrap())
+fn kept<T>(build: impl FnOnce() -> T) -> (usize, T) {
+    let mut built = None;
+    let bytes = measure(|| built = Some(build())).bytes_current;
+    (usize::try_from(bytes).unwrap() / TOPICS, built.unwrap())
 }
 
 #[test]
-fn a_topic_is_some_two_kilobytes() {
+fn a_topic_uses_about_two_kilobytes() {
     let (resource, topics) = kept(resources);
     let (in_kafka, image) = kept(metadata);
 
     let key = ClusterKey { namespace: "shop".into(), name: "demo".into() };
-    let tried = Tried::default();
-    let pass = measure(|| {
+    let attempts = Tried::default();
+    let planning = measure(|| {
         let topics = topics.of(&key);
         let claims = plan::claimants(topics.iter().map(AsRef::as_ref));
-        let situation =
-            Situation { claims: &claims, image: &image, grants: None, tried: &tried, now: Duration::ZERO };
-        assert_eq!(situation.due(500, |_| false).1, TOPICS, "another id than its status says");
+        let snapshot =
+            Situation { claims: &claims, image: &image, grants: None, tried: &attempts, now: Duration::ZERO };
+        assert_eq!(
+            snapshot.due(500, |_| false).1,
+            TOPICS,
+            "every topic ID differs from the one in the status"
+        );
     });
-    let pass = usize::try_from(pass.bytes_max).unwrap() / TOPICS;
+    let planning = usize::try_from(planning.bytes_max).unwrap() / TOPICS;
 
-    println!("bytes a topic: resource {resource}, in Kafka {in_kafka}, while a pass compares {pass}");
+    println!("bytes per topic: resource {resource}, in Kafka {in_kafka}, during planning {planning}");
     assert!(resource <= 450, "{resource}");
     assert!(in_kafka <= 2_000, "{in_kafka}");
-    assert!(pass <= 150, "{pass}");
+    assert!(planning <= 150, "{planning}");
 }

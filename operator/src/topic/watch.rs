@@ -59,12 +59,12 @@ fn watch(client: &Client, scope: Option<String>) -> BoxStream<'static, Shown> {
     };
     let events = watcher(api, watcher::Config::default().page_size(PAGE)).default_backoff();
 
-    let shown = move |event| match event {
+    let with_scope = move |event| match event {
         Ok(event) => Some((scope.clone(), event)),
         Err(error) => {
             tracing::warn!(%error, "watch of KafkaTopics failed; will retry");
             None
         }
     };
-    events.filter_map(move |event| std::future::ready(shown(event))).boxed()
+    events.filter_map(move |event| std::future::ready(with_scope(event))).boxed()
 }

@@ -30,34 +30,35 @@ pub struct Ended {
 }
 
 /// Reconciles a cluster's topics, unless this instance is not the leader.
-pub async fn work(input: Input, mut memory: Memory, context: Arc<Context>) -> Ended {
+pub async fn work(input: Input, mut state: Memory, context: Arc<Context>) -> Ended {
     let key = input.key.clone();
     let seen = input.topics.len();
     // An estimate from the statuses, until the topics are compared with the metadata.
     let pending = input.topics.iter().filter(|topic| !topic.is_carried_out()).count();
-    let mut done = Done { pending, ..Done::default() };
+    let mut progress = Done { pending, ..Done::default() };
     if context.writer.is_leading().is_err() {
-        return Ended { key, memory: None, seen, done, again: None };
+        return Ended { key, memory: None, seen, done: progress, again: None };
     }
 
     let start = Instant::now();
-    let passed = reconcile::pass(&input, &mut memory, &mut done, &context);
-    let result = tokio::time::timeout(RECONCILE_DEADLINE, passed).await.unwrap_or(Err(PassError::Deadline));
+    let reconciliation = reconcile::pass(&input, &mut state, &mut progress, &context);
+    let result =
+        tokio::time::timeout(RECONCILE_DEADLINE, reconciliation).await.unwrap_or(Err(PassError::Deadline));
 
     let name = format!("KafkaTopic/{}/{}", key.namespace, key.name);
-    let (label, again) = match &result {
+    let (label, requeue_after) = match &result {
         Ok(()) => {
             context.backoff.succeeded(&name);
-            ("ok", done.again)
+            ("ok", progress.again)
         }
         Err(error) => {
-            let delay = fail(&input, error, &name, &mut memory, &mut done, &context).await;
+            let delay = fail(&input, error, &name, &mut state, &mut progress, &context).await;
             ("failed", Some(delay))
         }
     };
 
     context.metrics.reconciled("KafkaTopic", label, start.elapsed());
-    Ended { key, memory: Some(memory), seen, done, again }
+    Ended { key, memory: Some(state), seen, done: progress, again: requeue_after }
 }
 
 /// Logs the error, and reports it in the statuses if it persists. Returns the retry delay.
@@ -65,8 +66,8 @@ async fn fail(
     input: &Input,
     error: &PassError,
     name: &str,
-    memory: &mut Memory,
-    done: &mut Done,
+    state: &mut Memory,
+    progress: &mut Done,
     context: &Context,
 ) -> Duration {
     let failing_for = context.backoff.failing_for(name);
@@ -81,8 +82,8 @@ async fn fail(
         );
     }
 
-    let told = reconcile::report_failure(input, error, failing_for, memory, done, context);
-    if !matches!(tokio::time::timeout(REPORT_DEADLINE, told).await, Ok(Ok(()))) {
+    let report = reconcile::report_failure(input, error, failing_for, state, progress, context);
+    if !matches!(tokio::time::timeout(REPORT_DEADLINE, report).await, Ok(Ok(()))) {
         tracing::warn!(
             cluster = key.name,
             "failed to report a reconciliation error in KafkaTopic status, which may be out of date until \

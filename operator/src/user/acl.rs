@@ -96,13 +96,13 @@ pub fn parse(text: &str) -> Option<AclEntry> {
     })
 }
 
-fn word(words: &[(i8, &str)], code: i8) -> String {
-    let known = words.iter().find(|(it, _)| *it == code);
+fn word(table: &[(i8, &str)], code: i8) -> String {
+    let known = table.iter().find(|(candidate, _)| *candidate == code);
     known.map_or_else(|| code.to_string(), |(_, word)| (*word).to_owned())
 }
 
-fn number(words: &[(i8, &str)], text: &str) -> Option<i8> {
-    let known = words.iter().find(|(_, word)| *word == text);
+fn number(table: &[(i8, &str)], text: &str) -> Option<i8> {
+    let known = table.iter().find(|(_, word)| *word == text);
     known.map_or_else(|| text.parse().ok(), |(code, _)| Some(*code))
 }
 
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_is_an_entry_for_each_operation_in_kafkas_terms() {
+    fn a_rule_expands_to_one_acl_per_operation() {
         let entries = wanted(&rules(json!([
             {"resource": {"type": "topic", "name": "orders"}, "operations": ["Read", "Describe"]},
             {"type": "deny", "resource": {"type": "group", "name": "a b", "patternType": "prefix"}, "host": "fe80::1", "operations": ["All"]},
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_words_are_those_of_the_resource() {
+    fn code_names_match_the_crd_enum_values() {
         let word_of = |value: &dyn Fn() -> serde_json::Value| value().as_str().unwrap().to_owned();
         for (_, word) in OPERATIONS.iter().take(11) {
             let operation: Operation = serde_json::from_value(json!(word)).unwrap();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_again_and_nonsense_is_not() {
+    fn text_round_trips_and_malformed_text_is_rejected() {
         let entry = |operation, name: &str| AclEntry {
             permission: 3,
             operation,
@@ -217,10 +217,10 @@ mod tests {
             assert_eq!(parse(&text(&entry)), Some(entry));
         }
 
-        for nonsense in
+        for malformed in
             ["", "allow Read topic", "perhaps Read topic literal * orders", "allow Read topic literal *"]
         {
-            assert_eq!(parse(nonsense), None, "{nonsense}");
+            assert_eq!(parse(malformed), None, "{malformed}");
         }
     }
 }

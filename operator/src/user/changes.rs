@@ -17,14 +17,14 @@ const QUOTAS: &str = "spec.quotas";
 pub async fn carry_out(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
     remove_passwords(admin, works, now).await;
 
-    let principals: Vec<_> = works.iter().map(|it| principal(&it.username)).collect();
-    let created = entries(works, |it| it.plan.changes.create.iter().cloned().collect());
+    let principals: Vec<_> = works.iter().map(|task| principal(&task.username)).collect();
+    let created = entries(works, |task| task.plan.changes.create.iter().cloned().collect());
     for batch in created.chunks(AT_ONCE) {
         let acls: Vec<_> = named(batch, &principals).collect();
         note(works, batch, ACLS, admin.create_acls(&acls).await, now);
     }
 
-    let deleted = entries(works, |it| it.plan.changes.delete.iter().cloned().collect());
+    let deleted = entries(works, |task| task.plan.changes.delete.iter().cloned().collect());
     for batch in deleted.chunks(AT_ONCE) {
         let acls: Vec<_> = named(batch, &principals).collect();
         note(works, batch, ACLS, admin.delete_acls(&acls).await, now);
@@ -39,24 +39,25 @@ pub async fn carry_out(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
 }
 
 /// Collects the changes that `select` returns for each active task, each with the task's index.
-fn entries<T>(works: &[Work<'_>], of: impl Fn(&Work<'_>) -> Vec<T>) -> Vec<(usize, T)> {
-    let open = works.iter().enumerate().filter(|(_, it)| it.goes_on());
-    open.flat_map(|(place, it)| of(it).into_iter().map(move |what| (place, what))).collect()
+fn entries<T>(works: &[Work<'_>], select: impl Fn(&Work<'_>) -> Vec<T>) -> Vec<(usize, T)> {
+    let active = works.iter().enumerate().filter(|(_, task)| task.goes_on());
+    active.flat_map(|(index, task)| select(task).into_iter().map(move |change| (index, change))).collect()
 }
 
 fn named<'a>(
     batch: &'a [(usize, AclEntry)],
     principals: &'a [String],
 ) -> impl Iterator<Item = (&'a str, &'a AclEntry)> {
-    batch.iter().filter_map(|(place, entry)| Some((principals.get(*place)?.as_str(), entry)))
+    batch.iter().filter_map(|(index, entry)| Some((principals.get(*index)?.as_str(), entry)))
 }
 
 async fn remove_passwords(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
     // Kafka rejects a request that names a user twice.
     for type_ in [AuthenticationType::ScramSha256, AuthenticationType::ScramSha512] {
         let Some(mechanism) = Mechanism::of(type_) else { continue };
-        let is_it = |it: &Work<'_>| it.plan.changes.remove_passwords.contains(&type_);
-        let removed = entries(works, |it| is_it(it).then(|| it.username.clone()).into_iter().collect());
+        let needs_removal = |task: &Work<'_>| task.plan.changes.remove_passwords.contains(&type_);
+        let removed =
+            entries(works, |task| needs_removal(task).then(|| task.username.clone()).into_iter().collect());
         for batch in removed.chunks(AT_ONCE) {
             let users: Vec<_> = batch.iter().map(|(_, name)| (name.as_str(), mechanism.code())).collect();
             note(works, batch, AUTHENTICATION, admin.remove_passwords(&users).await, now);
@@ -65,9 +66,9 @@ async fn remove_passwords(admin: &Admin, works: &mut [Work<'_>], now: Duration) 
 }
 
 async fn alter_quotas(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
-    let changed = entries(works, |it| {
-        let changes = &it.plan.changes.quotas;
-        (!changes.is_empty()).then(|| (it.username.clone(), changes.clone())).into_iter().collect()
+    let changed = entries(works, |task| {
+        let changes = &task.plan.changes.quotas;
+        (!changes.is_empty()).then(|| (task.username.clone(), changes.clone())).into_iter().collect()
     });
 
     for batch in changed.chunks(AT_ONCE) {
@@ -77,9 +78,9 @@ async fn alter_quotas(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
 }
 
 async fn set_passwords(admin: &Admin, works: &mut [Work<'_>], mechanism: Mechanism, now: Duration) {
-    let set = entries(works, |it| {
-        let passwords = it.passwords.iter().filter(|(of, _)| *of == mechanism);
-        passwords.map(|(_, salted)| (it.username.clone(), salted.clone())).collect()
+    let set = entries(works, |task| {
+        let passwords = task.passwords.iter().filter(|(other, _)| *other == mechanism);
+        passwords.map(|(_, salted)| (task.username.clone(), salted.clone())).collect()
     });
 
     for batch in set.chunks(AT_ONCE) {
@@ -94,17 +95,17 @@ fn note<T>(
     works: &mut [Work<'_>],
     batch: &[(usize, T)],
     field: &str,
-    answer: Result<Outcomes, KafkaError>,
+    response: Result<Outcomes, KafkaError>,
     now: Duration,
 ) {
-    let (results, failure) = match answer {
+    let (results, failure) = match response {
         Ok(results) => (results, None),
         Err(error) => (Vec::new(), Some(error.to_string())),
     };
 
     let mut results = results.into_iter();
-    for (place, _) in batch {
-        let Some(work) = works.get_mut(*place) else { continue };
+    for (index, _) in batch {
+        let Some(work) = works.get_mut(*index) else { continue };
         match results.next() {
             Some(result) => work.take(field, result, now),
             None => work.failed(super::reconcile::PassError::Unanswered(failure.clone().unwrap_or_default())),

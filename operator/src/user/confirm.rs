@@ -22,16 +22,17 @@ struct News<'a> {
 
 impl<'a> News<'a> {
     fn of(works: &'a [Work<'_>]) -> Self {
-        let done = || works.iter().filter(|it| it.goes_on());
-        let password = |it: &'a Work<'_>| {
-            let (mechanism, _) = it.passwords.iter().max_by_key(|(mechanism, _)| mechanism.code())?;
-            Some((it.username.as_str(), mechanism.code()))
+        let applied = || works.iter().filter(|task| task.goes_on());
+        let password = |task: &'a Work<'_>| {
+            let (mechanism, _) = task.passwords.iter().max_by_key(|(mechanism, _)| mechanism.code())?;
+            Some((task.username.as_str(), mechanism.code()))
         };
-        let created = |it: &'a Work<'_>| Some((principal(&it.username), it.plan.changes.create.last()?));
+        let created =
+            |task: &'a Work<'_>| Some((principal(&task.username), task.plan.changes.create.last()?));
 
         Self {
-            passwords: done().filter_map(password).collect(),
-            acl: done().filter(|it| it.flaw.is_none()).filter_map(created).next_back(),
+            passwords: applied().filter_map(password).collect(),
+            acl: applied().filter(|task| task.flaw.is_none()).filter_map(created).next_back(),
         }
     }
 
@@ -52,26 +53,32 @@ impl<'a> News<'a> {
 
 /// Waits until the changes have reached the operator's metadata cache and all active brokers.
 pub async fn confirm(pass: &Pass<'_>, works: &[Work<'_>]) {
-    if !works.iter().any(|it| it.goes_on() && it.changes_kafka()) {
+    if !works.iter().any(|task| task.goes_on() && task.changes_kafka()) {
         return;
     }
 
-    let news = News::of(works);
-    let adoption = pass.input.cluster.as_ref().and_then(|it| it.spec.adoption.as_ref());
-    let listener =
-        adoption.map_or_else(|| names::kafka_listener("replication"), |it| it.replication_listener.clone());
-    let brokers = pass.image.cluster.brokers.values().filter(|it| it.is_active());
-    let endpoints = brokers.filter_map(|it| it.endpoints.iter().find(|found| *found.name == *listener));
+    let expected = News::of(works);
+    let adoption = pass.input.cluster.as_ref().and_then(|cluster| cluster.spec.adoption.as_ref());
+    let listener = adoption.map_or_else(
+        || names::kafka_listener("replication"),
+        |adoption| adoption.replication_listener.clone(),
+    );
+    let brokers = pass.image.cluster.brokers.values().filter(|broker| broker.is_active());
+    let endpoints =
+        brokers.filter_map(|broker| broker.endpoints.iter().find(|endpoint| *endpoint.name == *listener));
     let admins: Vec<_> = endpoints
-        .map(|it| pass.context.kafka.admin(&pass.input.key, &format!("{}:{}", it.host, it.port)))
+        .map(|endpoint| {
+            pass.context.kafka.admin(&pass.input.key, &format!("{}:{}", endpoint.host, endpoint.port))
+        })
         .collect();
 
-    let heard = async {
+    let cache_caught_up = async {
         if let Ok(end) = pass.admin.metadata_end().await {
             pass.context.metadata.reached(&pass.input.key, end).await;
         }
     };
-    let all = future::join(heard, future::join_all(admins.iter().map(|admin| news.reach(admin))));
+    let all =
+        future::join(cache_caught_up, future::join_all(admins.iter().map(|admin| expected.reach(admin))));
     if tokio::time::timeout(PROPAGATION_TIMEOUT, all).await.is_err() {
         tracing::warn!(
             cluster = pass.input.key.name,

@@ -95,14 +95,14 @@ fn watch(context: &Context, scope: Option<String>) -> (Store<Sighted>, BoxStream
     // `managedFields` is half of an object's size, and is not needed.
     let events = events.modify(|user| user.managed_fields_mut().clear()).reflect(writer);
 
-    let shown = |event| match event {
+    let skip_errors = |event| match event {
         Ok(event) => Some(event),
         Err(error) => {
             tracing::warn!(%error, "watch of KafkaUsers failed; will retry");
             None
         }
     };
-    (store, events.filter_map(move |event| future::ready(shown(event))).boxed())
+    (store, events.filter_map(move |event| future::ready(skip_errors(event))).boxed())
 }
 
 struct Ended {
@@ -129,7 +129,7 @@ struct Controller {
 impl Controller {
     /// Filters and maps the users that were parsed successfully.
     fn readable<T>(&self, select: impl Fn(&KafkaUser) -> Option<T>) -> impl Iterator<Item = T> {
-        self.users.iter().flat_map(Store::state).filter_map(move |it| select(it.0.as_ref().ok()?))
+        self.users.iter().flat_map(Store::state).filter_map(move |guarded| select(guarded.0.as_ref().ok()?))
     }
 
     fn input(&self, key: &ClusterKey) -> Input {
@@ -137,11 +137,11 @@ impl Controller {
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
         let mut users: Vec<_> =
             self.readable(|user| (self::key(user) == *key).then(|| Arc::new(user.clone()))).collect();
-        users.sort_by_cached_key(|it| it.qualified_name());
+        users.sort_by_cached_key(|user| user.qualified_name());
 
         Input {
             key: key.clone(),
-            cluster: cluster.and_then(|it| self.context.clusters.parsed_or_substitute(&it)),
+            cluster: cluster.and_then(|guarded| self.context.clusters.parsed_or_substitute(&guarded)),
             users,
             now: self.triggers.now(),
         }
@@ -159,9 +159,9 @@ impl BatchController for Controller {
     fn all_keys(&self) -> BTreeSet<ClusterKey> {
         // A cluster without users may have tombstones.
         let clusters = self.clusters.iter().flat_map(Store::state);
-        let clusters = clusters.map(|it| ClusterKey::of(&*it));
-        let known = self.memories.keys().cloned();
-        self.readable(|user| Some(key(user))).chain(clusters).chain(known).collect()
+        let clusters = clusters.map(|cluster| ClusterKey::of(&*cluster));
+        let cached = self.memories.keys().cloned();
+        self.readable(|user| Some(key(user))).chain(clusters).chain(cached).collect()
     }
 
     fn is_ready(&self) -> bool {
@@ -175,16 +175,16 @@ impl BatchController for Controller {
         work(self.input(&key), memory, Arc::clone(&self.context)).boxed()
     }
 
-    fn finish(&mut self, ended: Ended) {
-        let Ended { key, memory, again } = ended;
-        let expiries = memory.as_ref().map(Memory::expiries).unwrap_or_default();
+    fn finish(&mut self, finished: Ended) {
+        let Ended { key, memory: cache, again: requeue_after } = finished;
+        let expiries = cache.as_ref().map(Memory::expiries).unwrap_or_default();
         self.context.metrics.certificates.set_users(&key.namespace, &key.name, expiries);
 
-        if let Some(delay) = again {
+        if let Some(delay) = requeue_after {
             self.triggers.call(key.clone(), delay);
         }
-        if let Some(memory) = memory.filter(|it| !it.is_empty()) {
-            self.memories.insert(key, memory);
+        if let Some(cache) = cache.filter(|cache| !cache.is_empty()) {
+            self.memories.insert(key, cache);
         }
     }
 
@@ -233,20 +233,21 @@ async fn work(input: Input, mut memory: Memory, context: Arc<Context>) -> Ended 
     }
 
     let start = Instant::now();
-    let passed = reconcile::pass(&input, &mut memory, &context);
-    let result = tokio::time::timeout(RECONCILE_DEADLINE, passed).await.unwrap_or(Err(PassError::Deadline));
+    let reconciliation = reconcile::pass(&input, &mut memory, &context);
+    let result =
+        tokio::time::timeout(RECONCILE_DEADLINE, reconciliation).await.unwrap_or(Err(PassError::Deadline));
 
     let name = format!("KafkaUser/{}/{}", key.namespace, key.name);
-    let (label, again) = match result {
-        Ok(again) => {
+    let (label, requeue_after) = match result {
+        Ok(requeue_after) => {
             context.backoff.succeeded(&name);
-            ("ok", again)
+            ("ok", requeue_after)
         }
         Err(error) => ("failed", Some(fail(&input, &error, &name, &mut memory, &context).await)),
     };
 
     context.metrics.reconciled("KafkaUser", label, start.elapsed());
-    Ended { key, memory: Some(memory), again }
+    Ended { key, memory: Some(memory), again: requeue_after }
 }
 
 /// Logs the error, and reports it in the statuses if it persists. Returns the retry delay.
@@ -269,8 +270,8 @@ async fn fail(
         );
     }
 
-    let told = reconcile::report_failure(input, error, failing_for, memory, context);
-    if !matches!(tokio::time::timeout(REPORT_DEADLINE, told).await, Ok(Ok(()))) {
+    let report = reconcile::report_failure(input, error, failing_for, memory, context);
+    if !matches!(tokio::time::timeout(REPORT_DEADLINE, report).await, Ok(Ok(()))) {
         tracing::warn!(
             cluster = key.name,
             "failed to report a reconciliation error in KafkaUser status, which may be out of date until \

@@ -29,13 +29,13 @@ pub(super) const CRD: &str = "kafkausers.ottla.dev";
 /// The API server does not respond.
 pub async fn go_with_others(namespace: &str, context: &Context) -> Result<bool, kube::Error> {
     let client = context.writer.client();
-    let definitions: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(client.clone());
+    let crds: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(client.clone());
     let namespaces: Api<PartialObjectMeta<Namespace>> = Api::all(client.clone());
-    let definition = permitted(definitions.get_opt(CRD).await)?.flatten();
+    let crd = permitted(crds.get_opt(CRD).await)?.flatten();
     let namespace = permitted(namespaces.get_opt(namespace).await)?.flatten();
 
-    let metadata = [definition.map(|it| it.metadata), namespace.map(|it| it.metadata)];
-    Ok(metadata.into_iter().flatten().any(|it| it.deletion_timestamp.is_some()))
+    let metadata = [crd.map(|object| object.metadata), namespace.map(|object| object.metadata)];
+    Ok(metadata.into_iter().flatten().any(|meta| meta.deletion_timestamp.is_some()))
 }
 
 /// Whether this CRD is known to be gone or terminating. Resources without a finalizer do not delay its
@@ -46,7 +46,7 @@ pub async fn go_with_others(namespace: &str, context: &Context) -> Result<bool, 
 pub async fn is_crd_deleted(name: &str, context: &Context) -> Result<bool, kube::Error> {
     let api: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(context.writer.client().clone());
     let found = permitted(api.get_opt(name).await)?;
-    Ok(found.is_some_and(|it| it.is_none_or(|it| it.metadata.deletion_timestamp.is_some())))
+    Ok(found.is_some_and(|crd| crd.is_none_or(|crd| crd.metadata.deletion_timestamp.is_some())))
 }
 
 /// Removes the finalizers of deleted resources without changing Kafka. Their Secrets stay.
@@ -58,8 +58,8 @@ pub async fn let_go(
     known: &mut HashMap<String, &mut Known>,
     context: &Context,
 ) -> Result<(), PassError> {
-    for user in users.iter().filter(|it| it.metadata.deletion_timestamp.is_some()) {
-        if let Some(known) = known.get_mut(&user.qualified_name()).filter(|it| it.is_held) {
+    for user in users.iter().filter(|user| user.metadata.deletion_timestamp.is_some()) {
+        if let Some(known) = known.get_mut(&user.qualified_name()).filter(|entry| entry.is_held) {
             release(user, known, context).await?;
         }
     }
@@ -73,22 +73,23 @@ pub async fn let_go(
 /// The API server does not respond, or rejects a write.
 pub async fn without_cluster(
     input: &Input,
-    known: &mut HashMap<String, &mut Known>,
+    cached: &mut HashMap<String, &mut Known>,
     context: &Context,
 ) -> Result<(), PassError> {
-    let deleted = || input.users.iter().filter(|it| it.metadata.deletion_timestamp.is_some());
+    let deleted = || input.users.iter().filter(|user| user.metadata.deletion_timestamp.is_some());
     if deleted().next().is_none() || go_with_others(&input.key.namespace, context).await? {
-        return let_go(&input.users, known, context).await;
+        return let_go(&input.users, cached, context).await;
     }
 
     let owners = tombstone::owners(&input.key, context).await?;
     for user in deleted() {
-        if let Some(known) =
-            known.get_mut(&user.qualified_name()).filter(|it| it.is_held && !revocation::is_due(user, it))
+        if let Some(cached) = cached
+            .get_mut(&user.qualified_name())
+            .filter(|entry| entry.is_held && !revocation::is_due(user, entry))
         {
-            tombstone::write(user, &known.status, &owners, context).await?;
+            tombstone::write(user, &cached.status, &owners, context).await?;
             delete_secret(user, context).await?;
-            release(user, known, context).await?;
+            release(user, cached, context).await?;
         }
     }
     Ok(())
@@ -96,10 +97,10 @@ pub async fn without_cluster(
 
 /// Completes deletions and renames after the cleanup in Kafka, and deletes Secrets that are no longer needed.
 pub async fn finish(pass: &Pass<'_>, works: &mut [Work<'_>]) {
-    for work in works.iter_mut().filter(|it| it.goes_on() && !revocation::is_due(it.user, it.known)) {
-        let is_forgotten = work.action == UserAction::Forget && work.known.is_held;
-        let is_useless = work.action == UserAction::Settle && work.proof().is_none();
-        if (is_forgotten || (is_useless && work.known.status.secret.is_some()))
+    for work in works.iter_mut().filter(|task| task.goes_on() && !revocation::is_due(task.user, task.known)) {
+        let is_deleted = work.action == UserAction::Forget && work.known.is_held;
+        let needs_no_secret = work.action == UserAction::Settle && work.proof().is_none();
+        if (is_deleted || (needs_no_secret && work.known.status.secret.is_some()))
             && let Err(error) = delete_secret(work.user, pass.context).await
         {
             work.failed(error);
@@ -138,8 +139,8 @@ pub(super) async fn delete_secret(user: &KafkaUser, context: &Context) -> Result
     let name = user.name_any();
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &namespace);
 
-    let found = api.get_opt(&name).await?.filter(|it| is_ours(it, &user.spec.cluster));
-    if let Some(uid) = found.and_then(|it| it.uid()) {
+    let found = api.get_opt(&name).await?.filter(|secret| is_ours(secret, &user.spec.cluster));
+    if let Some(uid) = found.and_then(|secret| secret.uid()) {
         context.writer.delete::<Secret>(&namespace, &name, uid).await?;
     }
     Ok(())
@@ -163,13 +164,15 @@ pub async fn hold(user: &KafkaUser, known: &mut Known, context: &Context) -> Res
 /// The first write that failed. The others are still tried.
 pub async fn restore_finalizers(
     users: &[Arc<KafkaUser>],
-    mut known: HashMap<String, &mut Known>,
+    mut cached: HashMap<String, &mut Known>,
     context: &Context,
 ) -> Result<(), PassError> {
     let mut result = Ok(());
-    for user in users.iter().filter(|it| it.metadata.deletion_timestamp.is_none()) {
-        if let Some(known) = known.remove(&user.qualified_name()).filter(|it| has_credentials(&it.status)) {
-            result = result.and(hold(user, known, context).await);
+    for user in users.iter().filter(|user| user.metadata.deletion_timestamp.is_none()) {
+        if let Some(cached) =
+            cached.remove(&user.qualified_name()).filter(|entry| has_credentials(&entry.status))
+        {
+            result = result.and(hold(user, cached, context).await);
         }
     }
     result
@@ -185,12 +188,12 @@ pub(super) async fn release(user: &KafkaUser, known: &mut Known, context: &Conte
 
 /// Adds or removes the finalizer on the resource with this UID. The patch replaces the whole list, including
 /// other controllers' finalizers, so a conflict is retried with a freshly read resource.
-async fn set_finalizer(user: &KafkaUser, is_held: bool, context: &Context) -> Result<(), PassError> {
+async fn set_finalizer(user: &KafkaUser, is_present: bool, context: &Context) -> Result<(), PassError> {
     let namespace = user.namespace().unwrap_or_default();
     let name = user.name_any();
     let set = async |user: &KafkaUser| {
-        let others = user.finalizers().iter().filter(|it| *it != FINALIZER).cloned();
-        let finalizers: Vec<_> = others.chain(is_held.then(|| FINALIZER.to_owned())).collect();
+        let others = user.finalizers().iter().filter(|finalizer| *finalizer != FINALIZER).cloned();
+        let finalizers: Vec<_> = others.chain(is_present.then(|| FINALIZER.to_owned())).collect();
         let ObjectMeta { uid, resource_version, .. } = &user.metadata;
         let metadata = json!({"uid": uid, "resourceVersion": resource_version, "finalizers": finalizers});
         context.writer.amend::<KafkaUser>(&namespace, &name, &json!({ "metadata": metadata })).await
@@ -198,7 +201,7 @@ async fn set_finalizer(user: &KafkaUser, is_held: bool, context: &Context) -> Re
 
     let Err(error) = set(user).await else { return Ok(()) };
     let api: Api<KafkaUser> = Api::namespaced(context.writer.client().clone(), &namespace);
-    match api.get_opt(&name).await?.filter(|it| it.uid() == user.uid()) {
+    match api.get_opt(&name).await?.filter(|current| current.uid() == user.uid()) {
         None => Ok(()),
         Some(changed) if error.is_conflict() => Ok(set(&changed).await.map(drop)?),
         Some(_) => Err(error.into()),

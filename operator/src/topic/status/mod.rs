@@ -51,26 +51,29 @@ pub type Told = (Box<str>, Box<str>, StatusDigest);
 pub async fn tell(
     input: &Input,
     updates: Vec<StatusUpdate<'_>>,
-    silent: &mut Silent,
-    told: &mut Vec<Told>,
+    backoff: &mut Silent,
+    written: &mut Vec<Told>,
     context: &Context,
 ) -> Result<(), WriteError> {
-    silent.forget_old(input.now);
+    backoff.forget_old(input.now);
 
     let mut events = Vec::new();
     let mut failed = None;
     let mut updates = updates.into_iter();
     let mut writes = FuturesUnordered::new();
     loop {
-        let begun = AT_ONCE.saturating_sub(writes.len());
+        let free_slots = AT_ONCE.saturating_sub(writes.len());
         writes.extend(
-            updates.by_ref().take(begun).map(|it| write(&input.key.namespace, it, &input.writes, context)),
+            updates
+                .by_ref()
+                .take(free_slots)
+                .map(|update| write(&input.key.namespace, update, &input.writes, context)),
         );
 
         let Some((update, result)) = writes.next().await else { break };
         match result {
             Ok(()) => {
-                told.push((
+                written.push((
                     update.topic.name.clone(),
                     update.topic.uid.clone(),
                     StatusDigest::of(&update.status),
@@ -81,7 +84,7 @@ pub async fn tell(
             }
             Err(WriteError::NotLeader) => return Err(WriteError::NotLeader),
             Err(error) => {
-                silent.0.insert(update.topic.name.clone(), input.now);
+                backoff.0.insert(update.topic.name.clone(), input.now);
                 failed.get_or_insert(error);
             }
         }
@@ -89,7 +92,7 @@ pub async fn tell(
 
     if let Some(error) = failed {
         let cluster = &input.key.name;
-        let topics = silent.0.len();
+        let topics = backoff.0.len();
         tracing::warn!(
             cluster, topics, %error,
             "failed to update KafkaTopic status; will retry"
@@ -109,7 +112,7 @@ async fn write<'a>(
     context: &Context,
 ) -> (StatusUpdate<'a>, Result<(), WriteError>) {
     // Acquiring cannot fail, because the semaphore is never closed.
-    let _turn = writes.acquire().await;
+    let _permit = writes.acquire().await;
     let (namespace, name) = update.topic.location(namespace);
     let result = context.writer.status::<KafkaTopic>(namespace, name, &update.status).await;
     (update, result)

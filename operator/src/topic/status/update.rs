@@ -32,18 +32,18 @@ impl<'a> StatusUpdate<'a> {
     pub fn new(
         topic: &'a Topic,
         outcome: Outcome,
-        found: InKafka,
+        observed: InKafka,
         adopted: &Overrides,
         at: Timestamp,
     ) -> Option<Self> {
-        let (id, partitions) = match found {
+        let (id, partitions) = match observed {
             InKafka::There(id, partitions) => (Some(id.to_string()), Some(partitions)),
             _ => (None, None),
         };
         let status = KafkaTopicStatus {
             observed_generation: topic.generation,
             conditions: outcome.conditions(&topic.status_digest.conditions(), topic.generation, at),
-            topic_name: (found != InKafka::Unknown).then(|| topic.topic_name().to_owned()),
+            topic_name: (observed != InKafka::Unknown).then(|| topic.topic_name().to_owned()),
             topic_id: id,
             partitions,
             adopted_config: adopted.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),

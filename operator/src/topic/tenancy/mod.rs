@@ -29,7 +29,7 @@ const MAX_CONFIG_BYTES: usize = 16 << 10;
 
 /// Whether the resource may manage its topic. No resource of another namespace may while `grants` is unknown.
 pub fn is_granted(topic: &Topic, grants: Option<&Grants>) -> bool {
-    topic.tenant_namespace().is_none() || grants.is_some_and(|it| tenant_of(topic, it).is_some())
+    topic.tenant_namespace().is_none() || grants.is_some_and(|grants| tenant_of(topic, grants).is_some())
 }
 
 fn tenant_of<'a>(topic: &Topic, grants: &'a Grants) -> Option<&'a KafkaTenant> {
@@ -44,7 +44,8 @@ pub fn claims<'a>(
     image: Option<&MetadataImage>,
     default_partitions: i64,
 ) -> Claims<'a> {
-    let mut claims = plan::claimants(topics.iter().map(AsRef::as_ref).filter(|it| is_granted(it, grants)));
+    let mut claims =
+        plan::claimants(topics.iter().map(AsRef::as_ref).filter(|topic| is_granted(topic, grants)));
     if let Some(image) = image {
         owners::assign(&mut claims, image);
     }
@@ -86,7 +87,7 @@ pub fn claims<'a>(
 /// limit.
 pub fn default_partitions(cluster: &KafkaCluster) -> i64 {
     let config = cluster.spec.config.rendered().unwrap_or_default();
-    config.get("num.partitions").and_then(|it| it.trim().parse().ok()).unwrap_or(1)
+    config.get("num.partitions").and_then(|value| value.trim().parse().ok()).unwrap_or(1)
 }
 
 /// Collects `spec.readers`. A conflict without an owner and a failed restore neither grant nor revoke access.
@@ -97,12 +98,12 @@ pub fn readers(
     image: &MetadataImage,
 ) -> Readers {
     let mut readers = Readers::default();
-    for topic in topics.iter().filter(|it| !it.readers.is_empty()) {
+    for topic in topics.iter().filter(|topic| !topic.readers.is_empty()) {
         let name = topic.topic_name();
         let may_be_owner = is_granted(topic, Some(grants))
-            || topic.tenant_namespace().is_some_and(|it| grants.is_undecided_for(it, name));
+            || topic.tenant_namespace().is_some_and(|namespace| grants.is_undecided_for(namespace, name));
 
-        let list = match claims.get(name).filter(|it| it.has_manager(image)) {
+        let list = match claims.get(name).filter(|claim| claim.has_manager(image)) {
             Some(claim) if claim.owner.name == topic.name => &mut readers.granted,
             None if may_be_owner => &mut readers.frozen,
             _ => continue,
@@ -117,7 +118,7 @@ pub fn unknown_reader(topic: &Topic, grants: &Grants) -> Option<Outcome> {
     let reader = topic
         .readers
         .iter()
-        .find(|name| grants.tenants().all(|it| it.metadata.name.as_ref() != Some(*name)))?;
+        .find(|name| grants.tenants().all(|tenant| tenant.metadata.name.as_ref() != Some(*name)))?;
     let message = format!(
         "spec.readers: no KafkaTenant {reader} is in effect on this cluster, so that entry grants nothing; \
          correct or remove it"
@@ -128,7 +129,7 @@ pub fn unknown_reader(topic: &Topic, grants: &Grants) -> Option<Outcome> {
 /// Whether the spec is certain to be rejected, so that it must take no room from the tenant's other topics.
 fn is_impossible(topic: &Topic, image: &MetadataImage) -> bool {
     let is_new = topic.restore.is_none() && image.topics.by_name(topic.topic_name()).is_none();
-    let replicas = topic.replicas.and_then(|it| usize::try_from(it).ok()).unwrap_or_default();
+    let replicas = topic.replicas.and_then(|replicas| usize::try_from(replicas).ok()).unwrap_or_default();
     topic.config.is_err() || (is_new && replicas > image.cluster.brokers.len())
 }
 
@@ -167,7 +168,8 @@ fn forbidden_config(topic: &Topic, tenant: &KafkaTenant) -> Option<String> {
 
 fn forbidden_property(key: &str, value: &str, policy: &TopicConfigPolicy) -> Option<String> {
     if let Some(max) = policy.max.get(key) {
-        let is_within = value.trim().parse().is_ok_and(|it| (0..=*max).contains(&it) || inherits(key, it));
+        let is_within =
+            value.trim().parse().is_ok_and(|number| (0..=*max).contains(&number) || inherits(key, number));
         return (!is_within).then(|| format!("allows at most {max}, not {value}; lower it"));
     }
 
@@ -178,7 +180,7 @@ fn forbidden_property(key: &str, value: &str, policy: &TopicConfigPolicy) -> Opt
         return is_unsafe.then(|| "does not list it in spec.topicConfig.allowed; remove it".to_owned());
     };
 
-    allowed.iter().all(|it| it != key).then(|| {
+    allowed.iter().all(|name| name != key).then(|| {
         let all = Vec::from_iter(allowed.iter().chain(policy.max.keys()).map(String::as_str)).join(", ");
         format!("allows only these properties: [{all}]")
     })

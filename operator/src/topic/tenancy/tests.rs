@@ -28,7 +28,7 @@ fn image(topics: &[(&str, i32)]) -> MetadataImage {
 fn reasons(spec: &Value, topics: &[Arc<Topic>], existing: &[(&str, i32)]) -> Vec<&'static str> {
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, spec)], &image(existing));
     let claims = claims(topics, Some(&grants), Some(&image(existing)), 1);
-    claims.values().map(|it| it.refusal.as_ref().map_or("", |it| it.reason)).collect()
+    claims.values().map(|claim| claim.refusal.as_ref().map_or("", |rejection| rejection.reason)).collect()
 }
 
 #[test]
@@ -117,11 +117,12 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
         // A name belongs to the oldest tenant whose prefix it has, if `.` and `_` are the same.
         let owns = |topic: &Topic, name: &str| {
             let unified = |text: &str| text.replace('_', ".");
-            let first = tenants.iter().find(|it| unified(name).starts_with(&unified(&it.spec.prefix)));
-            first.is_some_and(|it| it.metadata.name.as_deref() == topic.tenant_namespace())
+            let first =
+                tenants.iter().find(|tenant| unified(name).starts_with(&unified(&tenant.spec.prefix)));
+            first.is_some_and(|tenant| tenant.metadata.name.as_deref() == topic.tenant_namespace())
         };
         for (name, claim) in &claims {
-            assert!(claim.others.iter().chain([&claim.owner]).all(|it| owns(it, name)), "seed {seed}");
+            assert!(claim.others.iter().chain([&claim.owner]).all(|topic| owns(topic, name)), "seed {seed}");
             if let Some(restore) = claim.owner.restore.as_ref().filter(|_| claim.refusal.is_none()) {
                 applied += 1;
                 assert!(owns(claim.owner, restore.topic.as_deref().unwrap_or(name)), "seed {seed}");
@@ -159,7 +160,7 @@ fn a_failed_restore_and_an_unresolved_conflict_set_neither_replicas_nor_readers(
 #[test]
 fn an_undecided_prefix_freezes_the_readers_that_its_claimants_list() {
     let image = image(&[("red.a", 1)]);
-    let tenants = ["red", "ads"].map(|it| tenant(it, 0, &json!({"prefix": "red."})));
+    let tenants = ["red", "ads"].map(|name| tenant(name, 0, &json!({"prefix": "red."})));
     let grants = Grants::new(&secured_cluster(), tenants.into(), &image);
     let topics = [
         topic("red", "red.a", 0, &json!({"readers": ["blue"]})),

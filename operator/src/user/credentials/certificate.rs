@@ -55,21 +55,21 @@ impl Certified {
     pub fn read(
         secret: Option<&Secret>,
         wanted: &Wanted,
-        authority: &CertificateAuthority,
+        ca: &CertificateAuthority,
         now: Timestamp,
     ) -> Result<Self, Due> {
-        let part = |key| secret.and_then(|it| text(it, key)).map(str::to_owned);
+        let part = |key| secret.and_then(|secret| text(secret, key)).map(str::to_owned);
         let signed = part(CERTIFICATE).zip(part(KEY));
-        let there = signed.as_ref().map(|(certificate, key)| (certificate.as_str(), key.as_str()));
-        if let Some(due) = wanted.due(there, authority, now) {
+        let existing = signed.as_ref().map(|(certificate, key)| (certificate.as_str(), key.as_str()));
+        if let Some(due) = wanted.due(existing, ca, now) {
             return Err(due);
         }
 
-        let store = secret.and_then(|it| it.data.as_ref()?.get(STORE)).map(|it| it.0.clone());
+        let store = secret.and_then(|secret| secret.data.as_ref()?.get(STORE)).map(|bytes| bytes.0.clone());
         let ((certificate, key), store, store_password) =
             signed.zip(store).zip(part(STORE_PASSWORD)).map(|((a, b), c)| (a, b, c)).ok_or(Due::Missing)?;
         let signed = Signed { certificate, key };
-        Ok(Self { signed, store, store_password, authorities: authority.trusted() })
+        Ok(Self { signed, store, store_password, authorities: ca.trusted() })
     }
 
     /// Issues a certificate with a new private key.
@@ -78,14 +78,14 @@ impl Certified {
     /// Fails if key generation, signing or building the key store fails.
     pub fn issue(
         wanted: &Wanted,
-        authority: &CertificateAuthority,
+        ca: &CertificateAuthority,
         now: Timestamp,
         store_password: String,
     ) -> Result<Self, IssueError> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
-        let signed = wanted.issue(authority, now, &key)?;
+        let signed = wanted.issue(ca, now, &key)?;
         let store = key_store(&signed, &wanted.subject, &store_password)?;
-        Ok(Self { signed, store, store_password, authorities: authority.trusted() })
+        Ok(Self { signed, store, store_password, authorities: ca.trusted() })
     }
 
     /// The expiry time.
@@ -119,32 +119,32 @@ mod tests {
     }
 
     #[test]
-    fn one_lasts_until_its_renewal_and_is_made_anew_when_its_authority_is_lost() {
+    fn a_certificate_is_reused_until_renewal_or_until_its_ca_is_replaced() {
         let ada = user(
             "ada",
             0,
             &json!({"authentication": {"type": "tls", "validityDays": 90, "renewalDays": 20}}),
         );
         let wanted = wanted("ada", ada.spec.authentication.as_ref().unwrap());
-        let authority = authority();
+        let ca = authority();
 
-        let first = Certified::issue(&wanted, &authority, at(0), "p".to_owned()).unwrap();
+        let first = Certified::issue(&wanted, &ca, at(0), "p".to_owned()).unwrap();
         assert_eq!(first.not_after(), Some(at(90)));
-        let mut there = secret::secret(
+        let mut stored = secret::secret(
             &ada,
             secret::data("ada", &Proof::Certificate(&first), &ClientListeners::default()),
         );
 
-        let read = |secret: &Secret, day, by: &CertificateAuthority| {
-            Certified::read(Some(secret), &wanted, by, at(day))
+        let read = |secret: &Secret, day, issuer: &CertificateAuthority| {
+            Certified::read(Some(secret), &wanted, issuer, at(day))
         };
-        let again = read(&there, 69, &authority).ok().unwrap();
-        assert!(again.signed == first.signed && again.store == first.store);
-        assert_eq!(read(&there, 70, &authority).err(), Some(Due::Old));
-        assert!(matches!(read(&there, 1, &self::authority()).err(), Some(Due::Invalid(_))));
-        assert_eq!(Certified::read(None, &wanted, &authority, at(1)).err(), Some(Due::Missing));
+        let reused = read(&stored, 69, &ca).ok().unwrap();
+        assert!(reused.signed == first.signed && reused.store == first.store);
+        assert_eq!(read(&stored, 70, &ca).err(), Some(Due::Old));
+        assert!(matches!(read(&stored, 1, &self::authority()).err(), Some(Due::Invalid(_))));
+        assert_eq!(Certified::read(None, &wanted, &ca, at(1)).err(), Some(Due::Missing));
 
-        there.data.as_mut().unwrap().remove(STORE);
-        assert_eq!(read(&there, 1, &authority).err(), Some(Due::Missing));
+        stored.data.as_mut().unwrap().remove(STORE);
+        assert_eq!(read(&stored, 1, &ca).err(), Some(Due::Missing));
     }
 }

@@ -45,7 +45,7 @@ impl ClientListener {
     pub fn mechanism(&self, type_: AuthenticationType) -> SaslMechanism {
         let is_256 = type_ == AuthenticationType::ScramSha256;
         let own = if is_256 { SaslMechanism::ScramSha256 } else { SaslMechanism::ScramSha512 };
-        self.mechanisms.iter().copied().min_by_key(|it| (*it != own, *it)).unwrap_or(own)
+        self.mechanisms.iter().copied().min_by_key(|mechanism| (*mechanism != own, *mechanism)).unwrap_or(own)
     }
 }
 
@@ -54,8 +54,13 @@ impl ClientListeners {
     /// comes last, so that adding one does not move existing clients.
     pub fn of(&self, type_: AuthenticationType) -> Option<&ClientListener> {
         let type_ = if type_ == AuthenticationType::TlsExternal { AuthenticationType::Tls } else { type_ };
-        let accepts = |it: &&ClientListener| it.asks_for == Some(type_) || is_accepted(type_, &it.mechanisms);
-        self.listeners.iter().filter(accepts).min_by_key(|it| (!it.is_inside, it.asks_for.is_none()))
+        let accepts = |listener: &&ClientListener| {
+            listener.asks_for == Some(type_) || is_accepted(type_, &listener.mechanisms)
+        };
+        self.listeners
+            .iter()
+            .filter(accepts)
+            .min_by_key(|listener| (!listener.is_inside, listener.asks_for.is_none()))
     }
 }
 
@@ -69,19 +74,19 @@ pub async fn read(
     context: &Context,
 ) -> Result<ClientListeners, kube::Error> {
     let listeners = listeners(cluster);
-    let mut authorities = String::new();
-    if listeners.iter().any(|it| it.is_encrypted) {
+    let mut ca_bundle = String::new();
+    if listeners.iter().any(|listener| listener.is_encrypted) {
         let namespace = cluster.namespace().unwrap_or_default();
         let name = names::trust_secret(&cluster.name_any());
         context.secret_versions.refresh(secret, context.writer.client(), &namespace, &name).await?;
-        let trusted = secret.as_ref().and_then(|it| text(it, names::AUTHORITIES_FILE));
-        authorities.push_str(trusted.unwrap_or_default());
+        let trusted = secret.as_ref().and_then(|secret| text(secret, names::AUTHORITIES_FILE));
+        ca_bundle.push_str(trusted.unwrap_or_default());
     }
 
     Ok(ClientListeners {
         listeners,
         credentials: credentials(cluster),
-        authorities,
+        authorities: ca_bundle,
         is_changing: is_changing(cluster),
     })
 }
@@ -96,14 +101,14 @@ fn credentials(cluster: &KafkaCluster) -> Vec<AuthenticationType> {
         (SaslMechanism::ScramSha512, AuthenticationType::ScramSha512),
         (SaslMechanism::ScramSha256, AuthenticationType::ScramSha256),
     ];
-    let is_offered = |mechanism| cluster.spec.listeners.iter().any(|it| it.offers(mechanism));
+    let is_offered = |mechanism| cluster.spec.listeners.iter().any(|listener| listener.offers(mechanism));
     all.into_iter().filter(|(mechanism, _)| is_offered(*mechanism)).map(|(_, type_)| type_).collect()
 }
 
 fn is_changing(cluster: &KafkaCluster) -> bool {
     cluster.status.as_ref().is_some_and(|status| {
         let is_unseen = status.observed_generation != cluster.metadata.generation;
-        status.security.as_ref().is_some_and(|it| is_unseen || !it.pending_nodes.is_empty())
+        status.security.as_ref().is_some_and(|security| is_unseen || !security.pending_nodes.is_empty())
     })
 }
 
@@ -114,22 +119,22 @@ pub fn has_listener(cluster: &KafkaCluster, type_: AuthenticationType) -> bool {
         .spec
         .listeners
         .iter()
-        .filter_map(|it| it.authentication.as_ref())
-        .any(|it| type_of(it.type_) == Some(type_) || is_accepted(type_, &it.mechanisms))
+        .filter_map(|listener| listener.authentication.as_ref())
+        .any(|auth| type_of(auth.type_) == Some(type_) || is_accepted(type_, &auth.mechanisms))
 }
 
 /// The listeners that have an address.
 fn listeners(cluster: &KafkaCluster) -> Vec<ClientListener> {
-    let told = |listener: &Listener| {
-        let mut told = cluster.status.iter().flat_map(|status| &status.listeners);
-        told.find(|it| it.name == listener.name)?.bootstrap_servers.clone()
+    let bootstrap_servers = |listener: &Listener| {
+        let mut statuses = cluster.status.iter().flat_map(|status| &status.listeners);
+        statuses.find(|status| status.name == listener.name)?.bootstrap_servers.clone()
     };
     let client_listener = |listener: &Listener| {
         Some(ClientListener {
-            bootstrap: told(listener)?,
+            bootstrap: bootstrap_servers(listener)?,
             is_encrypted: listener.tls,
-            asks_for: listener.authentication.as_ref().and_then(|it| type_of(it.type_)),
-            mechanisms: listener.authentication.iter().flat_map(|it| &it.mechanisms).copied().collect(),
+            asks_for: listener.authentication.as_ref().and_then(|auth| type_of(auth.type_)),
+            mechanisms: listener.authentication.iter().flat_map(|auth| &auth.mechanisms).copied().collect(),
             is_inside: listener.type_ == ListenerType::Internal,
         })
     };
@@ -153,13 +158,13 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn users_get_in_where_they_are_asked_for_what_they_have() {
-        let client_listener = |bootstrap: &str, asks_for, is_inside| ClientListener {
+    fn selects_a_listener_with_matching_authentication_and_prefers_internal_ones() {
+        let client_listener = |bootstrap: &str, user_type, is_internal| ClientListener {
             bootstrap: bootstrap.to_owned(),
             is_encrypted: true,
-            asks_for,
+            asks_for: user_type,
             mechanisms: Vec::new(),
-            is_inside,
+            is_inside: is_internal,
         };
         let listeners = vec![
             client_listener("open", None, true),
@@ -169,7 +174,7 @@ mod tests {
         ];
         let client_listeners = ClientListeners { listeners, ..ClientListeners::default() };
 
-        let found = |type_| client_listeners.of(type_).map(|it| &*it.bootstrap);
+        let found = |type_| client_listeners.of(type_).map(|listener| &*listener.bootstrap);
         assert_eq!(found(ScramSha512), Some("inside"));
         assert_eq!((found(Tls), found(TlsExternal)), (Some("certified"), Some("certified")));
         assert_eq!(found(AuthenticationType::ScramSha256), None);
@@ -186,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_counts_once_it_has_an_address() {
+    fn a_listener_is_used_only_once_it_has_an_address() {
         let mut cluster = crate::fixtures::cluster(|spec| {
             spec["listeners"][0]["tls"] = true.into();
             spec["listeners"][0]["authentication"] = json!({"type": "tls"});
@@ -194,9 +199,9 @@ mod tests {
         assert_eq!(listeners(&cluster), []);
         assert!(has_listener(&cluster, TlsExternal) && !has_listener(&cluster, ScramSha512));
 
-        let told =
+        let status =
             json!({"listeners": [{"name": "internal", "type": "internal", "bootstrapServers": "demo:9092"}]});
-        cluster.status = Some(serde_json::from_value(told).unwrap());
+        cluster.status = Some(serde_json::from_value(status).unwrap());
         let expected = ClientListener {
             bootstrap: "demo:9092".to_owned(),
             is_encrypted: true,

@@ -27,16 +27,16 @@ impl Secrets {
     /// Fails if a request to the API server fails.
     pub async fn read(user: &KafkaUser, client: &Client) -> Result<Self, kube::Error> {
         let api: Api<Secret> = Api::namespaced(client.clone(), &user.namespace().unwrap_or_default());
-        let given = match source(user) {
+        let provided = match source(user) {
             Some((name, _)) => api.get_opt(name).await?,
             None => None,
         };
-        Ok(Self { own: api.get_opt(&user.name_any()).await?, given })
+        Ok(Self { own: api.get_opt(&user.name_any()).await?, given: provided })
     }
 
     /// The `resourceVersion` of each Secret.
     pub fn versions(&self) -> [Option<String>; 2] {
-        [&self.own, &self.given].map(|it| it.as_ref().and_then(Secret::resource_version))
+        [&self.own, &self.given].map(|secret| secret.as_ref().and_then(Secret::resource_version))
     }
 }
 
@@ -45,7 +45,7 @@ impl Secrets {
 /// # Errors
 /// Returns the outcome to report if the Secret exists and is not managed by the operator.
 pub fn refuse_foreign(user: &KafkaUser, secrets: &Secrets) -> Result<(), Outcome> {
-    if secrets.own.as_ref().is_none_or(|it| is_ours(it, &user.spec.cluster)) {
+    if secrets.own.as_ref().is_none_or(|secret| is_ours(secret, &user.spec.cluster)) {
         return Ok(());
     }
 
@@ -73,31 +73,32 @@ pub fn find<'a>(
     secrets: &'a Secrets,
     is_foreign: bool,
 ) -> Result<Option<&'a str>, Outcome> {
-    let wrong = |reason, message| Err(Outcome::degraded(reason, message, false));
+    let reject = |reason, message| Err(Outcome::degraded(reason, message, false));
     if let Some((name, key)) = source(user) {
         let field = "spec.authentication.password";
         let Some(secret) = &secrets.given else {
-            return wrong("SecretNotFound", format!("{field}: Secret {name} does not exist"));
+            return reject("SecretNotFound", format!("{field}: Secret {name} does not exist"));
         };
         if is_reserved(secret, key, &user.spec.cluster) {
             let why = "belongs to the operator. Put the password into a Secret of your own";
-            return wrong("InvalidPassword", format!("{field}: Secret {name} {why}"));
+            return reject("InvalidPassword", format!("{field}: Secret {name} {why}"));
         }
-        if !secret.data.iter().any(|it| it.contains_key(key)) {
-            return wrong("SecretNotFound", format!("{field}: Secret {name} has no key {key}"));
+        if !secret.data.iter().any(|data| data.contains_key(key)) {
+            return reject("SecretNotFound", format!("{field}: Secret {name} has no key {key}"));
         }
 
-        return match text(secret, key).filter(|it| is_usable(it)) {
+        return match text(secret, key).filter(|password| is_usable(password)) {
             Some(password) => Ok(Some(password)),
             None => {
                 let why = "must be a single line of text; check for a trailing newline, which `echo` \
                     without `-n` adds";
-                wrong("InvalidPassword", format!("{field}: key {key} of Secret {name} {why}"))
+                reject("InvalidPassword", format!("{field}: key {key} of Secret {name} {why}"))
             }
         };
     }
 
-    if let Some(password) = secrets.own.as_ref().and_then(|it| text(it, PASSWORD)).filter(|it| is_usable(it))
+    if let Some(password) =
+        secrets.own.as_ref().and_then(|secret| text(secret, PASSWORD)).filter(|password| is_usable(password))
     {
         return Ok(Some(password));
     }
@@ -108,7 +109,7 @@ pub fn find<'a>(
             "user {name} already has a password that this KafkaUser did not create: provide it in \
              spec.authentication.password, or delete it with kafka-configs.sh --delete-config"
         );
-        return wrong("PasswordExists", message);
+        return reject("PasswordExists", message);
     }
 
     Ok(None)
@@ -128,7 +129,7 @@ fn is_reserved(secret: &Secret, key: &str, cluster: &str) -> bool {
         names::trust_secret,
         names::operator_secret,
     ];
-    labels.get("app.kubernetes.io/managed-by").is_some_and(|it| it == names::FIELD_MANAGER)
+    labels.get("app.kubernetes.io/managed-by").is_some_and(|manager| manager == names::FIELD_MANAGER)
         || shared.iter().any(|name| name(cluster) == secret.name_any())
 }
 
@@ -143,9 +144,9 @@ pub fn made_up(mut random: impl FnMut(&mut [u8])) -> String {
         let mut byte = [0];
         random(&mut byte);
         // Discard the highest values to avoid modulo bias.
-        let kind = byte.first().filter(|it| usize::from(**it) < 4 * KINDS.len());
-        let character = kind.and_then(|it| KINDS.get(usize::from(*it) % KINDS.len()));
-        password.extend(character.map(|it| char::from(*it)));
+        let unbiased = byte.first().filter(|value| usize::from(**value) < 4 * KINDS.len());
+        let character = unbiased.and_then(|value| KINDS.get(usize::from(*value) % KINDS.len()));
+        password.extend(character.map(|ascii| char::from(*ascii)));
     }
     password
 }
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_that_is_named_counts_and_what_is_wrong_with_it_is_told() {
+    fn a_provided_password_takes_precedence_and_is_validated() {
         let own = || holding("password", "old");
         let secrets = Secrets { own: own(), given: holding("word", "chosen") };
         assert_eq!(find(&given(), &secrets, true), Ok(Some("chosen")));
@@ -191,19 +192,19 @@ mod tests {
             ("word", "", "InvalidPassword"),
         ] {
             let secrets = Secrets { own: own(), given: holding(key, value) };
-            let told = find(&given(), &secrets, false).unwrap_err();
-            assert_eq!(told.reason, expected);
-            assert!(!told.message.contains("chosen\n"), "no password in a message");
+            let outcome = find(&given(), &secrets, false).unwrap_err();
+            assert_eq!(outcome.reason, expected);
+            assert!(!outcome.message.contains("chosen\n"), "no password in a message");
         }
     }
 
     #[test]
-    fn the_operators_secrets_are_no_source_of_passwords() {
-        let of_user = holding(PASSWORD, "").unwrap().metadata.labels;
+    fn rejects_the_operators_secrets_as_a_password_source() {
+        let user_labels = holding(PASSWORD, "").unwrap().metadata.labels;
         for (name, labels) in [
             ("other-cluster-ca-cert", Some(names::labels("other"))),
             ("demo-admin-ca", None),
-            ("bob", of_user),
+            ("bob", user_labels),
         ] {
             let mut secret = holding("word", "private").unwrap();
             (secret.metadata.name, secret.metadata.labels) = (Some(name.to_owned()), labels);
@@ -217,11 +218,11 @@ mod tests {
     }
 
     #[test]
-    fn one_that_there_is_stays_and_a_new_one_replaces_none() {
+    fn never_replaces_an_existing_password_with_a_generated_one() {
         let user = user("ada", 0, &json!({"authentication": {"type": "scram-sha-512"}}));
-        let there = Secrets { own: holding("password", "old"), given: None };
-        assert_eq!(find(&user, &there, true), Ok(Some("old")));
-        assert_eq!(find(&user, &Secrets::default(), false), Ok(None), "the first one");
+        let existing = Secrets { own: holding("password", "old"), given: None };
+        assert_eq!(find(&user, &existing, true), Ok(Some("old")));
+        assert_eq!(find(&user, &Secrets::default(), false), Ok(None), "a new user gets a generated password");
         assert_eq!(reason(&user, &Secrets::default(), true), "PasswordExists");
 
         let emptied = Secrets { own: holding("password", ""), given: None };
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_of_somebody_else_is_left_alone() {
+    fn does_not_overwrite_an_unmanaged_secret() {
         let mut foreign = holding("password", "theirs");
         foreign.as_mut().unwrap().metadata.labels = None;
         let secrets = Secrets { own: foreign, given: None };
@@ -239,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_are_long_and_of_letters_and_digits() {
+    fn generated_passwords_are_long_and_alphanumeric() {
         let mut next = 0_u8;
         let password = made_up(|bytes| {
             next = next.wrapping_add(97);
@@ -247,7 +248,7 @@ mod tests {
         });
 
         assert_eq!(password.len(), LENGTH);
-        assert!(password.bytes().all(|it| it.is_ascii_alphanumeric()), "{password}");
+        assert!(password.bytes().all(|byte| byte.is_ascii_alphanumeric()), "{password}");
         assert_ne!(fresh(), fresh());
     }
 }

@@ -76,12 +76,12 @@ mod tests {
     use bytes::Bytes;
 
     fn decoded(hexadecimal: &str) -> Bytes {
-        let digits: Vec<_> = hexadecimal.chars().map(|it| it.to_digit(16).unwrap()).collect();
-        digits.chunks(2).map(|it| u8::try_from(it[0] * 16 + it[1]).unwrap()).collect()
+        let digits: Vec<_> = hexadecimal.chars().map(|digit| digit.to_digit(16).unwrap()).collect();
+        digits.chunks(2).map(|pair| u8::try_from(pair[0] * 16 + pair[1]).unwrap()).collect()
     }
 
     #[test]
-    fn the_password_of_the_rfc_is_told_from_others() {
+    fn verifies_the_rfc_7677_test_vector() {
         // RFC 7677, section 3.
         let stored = UserScramCredentialRecord {
             salt: decoded("5b6d99689d12358eeca04b141236fa81"),
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn any_salt_and_number_of_iterations_does() {
+    fn verifies_with_the_stored_salt_and_iteration_count() {
         // Computed with Python's hashlib.
         let stored_key = "8db1c47f1892c1b6e64fb69b38bbc078410bfa06e6ff170f86ac292d206378357a5ca6c059d88c21860a73f901da7238059027a3171b40d51f90879df766a7be";
         let stored = UserScramCredentialRecord {
@@ -107,12 +107,12 @@ mod tests {
         };
         assert!(Mechanism::Sha512.is_of(&stored, "pencil"));
 
-        let nonsense = UserScramCredentialRecord { iterations: -1, ..stored };
-        assert!(!Mechanism::Sha512.is_of(&nonsense, "pencil"));
+        let invalid = UserScramCredentialRecord { iterations: -1, ..stored };
+        assert!(!Mechanism::Sha512.is_of(&invalid, "pencil"));
     }
 
     #[test]
-    fn a_password_is_hashed_with_the_salt_that_is_given() {
+    fn hashes_a_password_with_the_supplied_salt() {
         let salted = Mechanism::Sha512.salted("pencil", |salt| salt.fill(7));
         assert_eq!((salted.salt, salted.iterations, salted.password.len()), (vec![7; SALT], 4096, 64));
     }

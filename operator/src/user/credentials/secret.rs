@@ -33,8 +33,8 @@ pub type Data = BTreeMap<String, ByteString>;
 
 /// Whether the operator created the Secret for a user of this cluster.
 pub fn is_ours(secret: &Secret, cluster: &str) -> bool {
-    secret.labels().get(USER_OF).is_some_and(|it| it == cluster)
-        && secret.labels().get("app.kubernetes.io/managed-by").is_some_and(|it| it == FIELD_MANAGER)
+    secret.labels().get(USER_OF).is_some_and(|label| label == cluster)
+        && secret.labels().get("app.kubernetes.io/managed-by").is_some_and(|label| label == FIELD_MANAGER)
 }
 
 /// The Secret of `user`.
@@ -52,7 +52,7 @@ pub fn secret(user: &KafkaUser, data: Data) -> Secret {
             name: Some(user.name_any()),
             namespace: user.namespace(),
             labels: Some(metadata.labels.clone().into_iter().chain(own).collect()),
-            annotations: Some(metadata.annotations.clone()).filter(|it| !it.is_empty()),
+            annotations: Some(metadata.annotations.clone()).filter(|annotations| !annotations.is_empty()),
             ..ObjectMeta::default()
         },
         type_: Some("Opaque".to_owned()),
@@ -72,23 +72,24 @@ pub fn is_as(present: &Secret, wanted: &Secret) -> bool {
 }
 
 /// Builds the data of a user's Secret. Connection settings are omitted if no listener accepts the credential.
-pub fn data(username: &str, proof: &Proof<'_>, client_listeners: &ClientListeners) -> Data {
-    let (type_, mut data, settings) = match proof {
+pub fn data(username: &str, credential: &Proof<'_>, client_listeners: &ClientListeners) -> Data {
+    let (type_, mut data, settings) = match credential {
         Proof::Password(type_, password) => {
             let listener = client_listeners.of(*type_);
-            let mechanism = listener.map_or(SaslMechanism::ScramSha512, |it| it.mechanism(*type_));
+            let mechanism =
+                listener.map_or(SaslMechanism::ScramSha512, |listener| listener.mechanism(*type_));
             let jaas = jaas(mechanism, username, password);
             (*type_, with_password(password, &jaas), login(mechanism, jaas))
         }
-        Proof::Certificate(certified) => {
-            (AuthenticationType::Tls, with_certificate(certified), key_store(&certified.signed))
+        Proof::Certificate(issued) => {
+            (AuthenticationType::Tls, with_certificate(issued), key_store(&issued.signed))
         }
     };
 
     if let Some(client_listener) = client_listeners.of(type_) {
         let mut all = vec![
             ("bootstrap.servers", client_listener.bootstrap.clone()),
-            ("security.protocol", protocol(proof, client_listener)),
+            ("security.protocol", protocol(credential, client_listener)),
         ];
         all.extend(settings);
         if client_listener.is_encrypted {
@@ -107,18 +108,18 @@ fn with_password(password: &str, jaas: &str) -> Data {
     Data::from([(PASSWORD.to_owned(), bytes(password)), ("sasl.jaas.config".to_owned(), bytes(jaas))])
 }
 
-fn with_certificate(certified: &Certified) -> Data {
+fn with_certificate(issued: &Certified) -> Data {
     Data::from([
-        ("ca.crt".to_owned(), bytes(&certified.authorities)),
-        (certificate::CERTIFICATE.to_owned(), bytes(&certified.signed.certificate)),
-        (certificate::KEY.to_owned(), bytes(&certified.signed.key)),
-        (certificate::STORE.to_owned(), ByteString(certified.store.clone())),
-        (certificate::STORE_PASSWORD.to_owned(), bytes(&certified.store_password)),
+        ("ca.crt".to_owned(), bytes(&issued.authorities)),
+        (certificate::CERTIFICATE.to_owned(), bytes(&issued.signed.certificate)),
+        (certificate::KEY.to_owned(), bytes(&issued.signed.key)),
+        (certificate::STORE.to_owned(), ByteString(issued.store.clone())),
+        (certificate::STORE_PASSWORD.to_owned(), bytes(&issued.store_password)),
     ])
 }
 
-fn protocol(proof: &Proof<'_>, client_listener: &ClientListener) -> String {
-    let protocol = match proof {
+fn protocol(credential: &Proof<'_>, client_listener: &ClientListener) -> String {
+    let protocol = match credential {
         Proof::Certificate(_) => "SSL",
         Proof::Password(..) if client_listener.is_encrypted => "SASL_SSL",
         Proof::Password(..) => "SASL_PLAINTEXT",
@@ -141,8 +142,8 @@ fn key_store(signed: &Signed) -> Settings {
     ]
 }
 
-fn trust(authorities: &str) -> Settings {
-    vec![("ssl.truststore.type", "PEM".to_owned()), ("ssl.truststore.certificates", authorities.to_owned())]
+fn trust(ca_bundle: &str) -> Settings {
+    vec![("ssl.truststore.type", "PEM".to_owned()), ("ssl.truststore.certificates", ca_bundle.to_owned())]
 }
 
 /// `sasl.jaas.config`.
@@ -195,15 +196,15 @@ mod tests {
         }
     }
 
-    fn texts(proof: &Proof<'_>, client_listeners: &ClientListeners) -> BTreeMap<String, String> {
-        let data = data("ada", proof, client_listeners);
+    fn texts(credential: &Proof<'_>, client_listeners: &ClientListeners) -> BTreeMap<String, String> {
+        let data = data("ada", credential, client_listeners);
         data.into_iter().map(|(key, value)| (key, String::from_utf8(value.0).unwrap())).collect()
     }
 
     #[test]
-    fn a_password_comes_with_all_that_clients_need() {
-        let proof = Proof::Password(AuthenticationType::ScramSha512, r#"p"\ä"#);
-        let texts = texts(&proof, &client_listeners(true));
+    fn a_password_secret_has_a_complete_client_configuration() {
+        let credential = Proof::Password(AuthenticationType::ScramSha512, r#"p"\ä"#);
+        let texts = texts(&credential, &client_listeners(true));
 
         assert_eq!(texts["password"], r#"p"\ä"#);
         let module = "org.apache.kafka.common.security.scram.ScramLoginModule required";
@@ -244,18 +245,18 @@ mod tests {
     }
 
     #[test]
-    fn without_encryption_there_is_nobody_to_trust_and_without_a_listener_nowhere_to_go() {
-        let proof = Proof::Password(AuthenticationType::ScramSha512, "p");
-        let plain = texts(&proof, &client_listeners(false));
+    fn omits_the_trust_store_without_tls_and_connection_settings_without_a_listener() {
+        let credential = Proof::Password(AuthenticationType::ScramSha512, "p");
+        let plain = texts(&credential, &client_listeners(false));
         assert!(plain["client.properties"].contains("security.protocol=SASL_PLAINTEXT\n"));
         assert!(!plain["client.properties"].contains("truststore") && !plain.contains_key("cluster-ca.crt"));
 
-        let alone = texts(&proof, &ClientListeners::default());
-        assert_eq!(alone.keys().collect::<Vec<_>>(), ["password", "sasl.jaas.config"]);
+        let without_listener = texts(&credential, &ClientListeners::default());
+        assert_eq!(without_listener.keys().collect::<Vec<_>>(), ["password", "sasl.jaas.config"]);
     }
 
     #[test]
-    fn it_is_known_again_by_its_labels_and_whoever_changes_it_has_it_put_right() {
+    fn recognizes_managed_secrets_by_label_and_detects_drift() {
         let spec = json!({"template": {"secret": {"metadata": {"labels": {"team": "a"}, "annotations": {"b": "c"}}}}});
         let wanted =
             secret(&user("ada", 0, &spec), Data::from([("password".to_owned(), ByteString(vec![1]))]));

@@ -17,7 +17,7 @@ use ottla_wire::{ErrorCode, Request};
 const FEW: [(&str, &str); 2] =
     [("transaction.state.log.num.partitions", "2"), ("offsets.topic.num.partitions", "2")];
 
-/// Sends the request until the answer is as wanted.
+/// Repeats the request until the response satisfies `is_wanted`.
 async fn until<R: Request>(
     client: &mut Client,
     request: &R,
@@ -31,6 +31,7 @@ async fn until<R: Request>(
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+
     panic!("no such answer to {:?}", R::KEY);
 }
 
@@ -47,12 +48,13 @@ pub fn has_succeeded(code: i16) -> bool {
     }
 }
 
-/// The error, and the producer's id and epoch.
+/// Initializes the transactional producer. Returns the error code, producer ID and epoch.
 async fn init(client: &mut Client, transaction_timeout_ms: i32) -> (ErrorCode, i64, i16) {
     for key_type in [0, 1] {
         let find = FindCoordinatorRequest { key: "tx".into(), key_type, ..Default::default() };
         until(client, &find, 3, |found| has_succeeded(found.error_code)).await;
     }
+
     let request = InitProducerIdRequest {
         transactional_id: Some("tx".into()),
         transaction_timeout_ms,
@@ -65,7 +67,7 @@ async fn init(client: &mut Client, transaction_timeout_ms: i32) -> (ErrorCode, i
     (ErrorCode::try_from(response.error_code).unwrap(), response.producer_id, response.producer_epoch)
 }
 
-/// A record and the offset `offset`, by the rules of version 2.
+/// Produces a record and commits `offset` in the open transaction, using transaction version 2.
 async fn write(client: &mut Client, producer_id: i64, producer_epoch: i16, offset: i64) {
     let mut records = BatchBuilder::new(0).producer(producer_id, producer_epoch, 0).transactional(true);
     records.push(Record { timestamp: now_ms(), value: Some("x".into()), ..Default::default() });
@@ -74,6 +76,7 @@ async fn write(client: &mut Client, producer_id: i64, producer_epoch: i16, offse
         ..produce_request("t", 0, records.build(), -1)
     };
     until(client, &produce, 12, |it| has_succeeded(only_partition(it.clone()).error_code)).await;
+
     let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
     let topics = vec![TxnOffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
     let transactional_id = "tx".into();
@@ -89,12 +92,14 @@ async fn write(client: &mut Client, producer_id: i64, producer_epoch: i16, offse
     until(client, &commit, 5, |it| has_succeeded(it.topics[0].partitions[0].error_code)).await;
 }
 
-/// Once the log is stable up to `end`: where aborted transactions begin, and the group's offset.
+/// Waits until the last stable offset is `end`. Returns the first offsets of the aborted transactions, and
+/// the group's committed offset.
 async fn seen(client: &mut Client, end: i64) -> (Vec<i64>, i64) {
     let fetch = FetchRequest { isolation_level: 1, ..fetch_request("t", 0, 0) };
     let fetched =
         until(client, &fetch, 12, |it| it.responses[0].partitions[0].last_stable_offset == end).await;
     let aborted = fetched.responses[0].partitions[0].aborted_transactions.iter().flatten();
+
     let topic =
         OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0], ..Default::default() };
     let offsets = OffsetFetchRequest {
@@ -107,6 +112,7 @@ async fn seen(client: &mut Client, end: i64) -> (Vec<i64>, i64) {
         has_succeeded(it.error_code) && has_succeeded(it.topics[0].partitions[0].error_code)
     })
     .await;
+
     (aborted.map(|it| it.first_offset).collect(), offsets.topics[0].partitions[0].committed_offset)
 }
 
@@ -116,6 +122,7 @@ async fn records_and_offsets_count_together_or_not_at_all() {
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     let (_, producer_id, epoch) = init(&mut client, 60_000).await;
+
     write(&mut client, producer_id, epoch, 10).await;
     let transactional_id = "tx".into();
     let end = EndTxnRequest {
@@ -132,6 +139,7 @@ async fn records_and_offsets_count_together_or_not_at_all() {
     write(&mut client, producer_id, next.producer_epoch, 20).await;
     assert_eq!(init(&mut client, 60_000).await, (ErrorCode::None, producer_id, epoch + 3));
     assert_eq!(seen(&mut client, 4).await, (vec![2], 10));
+
     let fenced = EndTxnRequest { producer_epoch: next.producer_epoch, ..end };
     assert_eq!(client.call(&fenced, 5).await.error_code, ErrorCode::ProducerFenced.code());
     assert_eq!(client.call(&fenced, 1).await.error_code, ErrorCode::InvalidProducerEpoch.code());
@@ -142,6 +150,7 @@ async fn records_and_offsets_count_together_or_not_at_all() {
 async fn a_time_out_is_bounded_as_configured() {
     let node = TestNode::start_with(&[FEW[0], FEW[1], ("transaction.max.timeout.ms", "5000")]).await;
     let mut client = node.client().await;
+
     for timeout_ms in [0, 5_001] {
         assert_eq!(init(&mut client, timeout_ms).await.0, ErrorCode::InvalidTransactionTimeout);
     }

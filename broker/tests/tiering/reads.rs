@@ -21,11 +21,13 @@ async fn list_offsets_covers_both_tiers() {
     let sizes = [ENABLED, ("internal.segment.bytes", "1500"), ("local.retention.bytes", "3000")];
     client.create_topic("t", 1, &sizes).await;
     assert_eq!(client.offset("t", 0, LATEST_TIERED).await, Ok(-1));
+
     client.append("t", 0, 0..9).await;
     for (at, offset) in [(LATEST_TIERED, 7), (EARLIEST_LOCAL, 4), (EARLIEST_PENDING_UPLOAD, 8), (EARLIEST, 0)]
     {
         client.until_offset("t", 0, at, offset).await;
     }
+
     for offset in 0..9 {
         for at in [timestamp(offset) - 1, timestamp(offset)] {
             let row = client.call(&list_request("t", 0, at), 11).await.topics.remove(0).partitions.remove(0);
@@ -43,11 +45,13 @@ async fn list_offsets_covers_both_tiers() {
 async fn a_download_outlives_the_fetch_that_timed_out() {
     let store = S3Mock::start().await;
     let (node, mut client) = start_filled(&store.settings(&[("remote.fetch.max.wait.ms", "20")]), 2).await;
+
     store.hold(Operation::Read);
     for _ in 0..3 {
         let row = node.client().await.fetch("t", 0, 0).await;
         assert_eq!((row.error_code, values(&row)), (0, vec![]));
     }
+
     store.release();
     until("the download ends", || storage(&node.node).pending_reads() == 0).await;
     store.hold(Operation::Read);
@@ -68,6 +72,7 @@ async fn fifty_remote_partitions_and_a_local_one_progress_within_max_bytes() {
     for partition in 0..50 {
         client.until_offset("t", partition, EARLIEST_LOCAL, 1).await;
     }
+
     store.hold(Operation::Read);
     let mut unread: Vec<_> = (0..=50).collect();
     let mut rounds = 0;
@@ -80,10 +85,12 @@ async fn fifty_remote_partitions_and_a_local_one_progress_within_max_bytes() {
             assert_eq!((row.error_code, values(row)), (0, expected(0..1)));
             unread.retain(|it| *it != row.partition_index);
         }
+
         rounds += 1;
         store.release();
         until("the downloads end", || storage(&node.node).pending_reads() == 0).await;
     }
+
     assert_eq!(rounds, 9, "the local partition, and then seven remote ones per response");
     node.stop().await;
 }
@@ -98,8 +105,10 @@ async fn a_slow_consumer_of_a_busy_local_partition_also_advances_on_a_remote_one
         let rows = client.fetch_rows(&fetch_many([("busy", 0, offset), ("t", 0, 0)])).await;
         rows.iter().map(values).collect::<Vec<_>>()
     };
+
     store.hold(Operation::Read);
     assert_eq!(poll(0).await, [expected(0..1), vec![]]);
+
     store.release();
     until("the download ends", || storage(&node.node).pending_reads() == 0).await;
     sleep(Duration::from_secs(2)).await;
@@ -113,6 +122,7 @@ async fn slow_timestamp_lookups_delay_no_other_request() {
     let (node, mut client) = start_filled(&store.settings(&[]), 3).await;
     client.create_topic("plain", 1, &[]).await;
     client.assert_reads(1..2).await;
+
     let before = store.requests(Operation::Read, ".rsm-manifest");
     store.hold(Operation::Read);
     let mut waiting = Vec::new();
@@ -122,12 +132,14 @@ async fn slow_timestamp_lookups_delay_no_other_request() {
         waiting.push(other);
     }
     until("a lookup reaches the store", || store.requests(Operation::Read, ".rsm-manifest") > before).await;
+
     client.append("plain", 0, 0..2).await;
     assert_eq!(client.offset("plain", 0, timestamp(1)).await, Ok(1));
     // One cached remote record and one local record.
     client.assert_reads(1..3).await;
     client.append("t", 0, 3..4).await;
     client.until_offset("t", 0, LATEST_TIERED, 2).await;
+
     store.release();
     for mut other in waiting {
         let row = other.receive::<ListOffsetsRequest>(11).await.1.topics.remove(0).partitions.remove(0);
@@ -144,6 +156,7 @@ async fn a_share_group_reads_remote_records() {
         start_filled(&store.settings(&[("group.share.assignment.interval.ms", "0")]), 4).await;
     set(&mut client, GROUP, "g", &[("share.auto.offset.reset", "earliest")]).await;
     let mut member = Member::join(&node, "member").await;
+
     for offset in 0..4 {
         let row = member.ask(&[], 60_000).await.responses.remove(0).partitions.remove(0);
         let acquired: Vec<_> = row
@@ -165,6 +178,7 @@ async fn abort_across_the_local_start(client: &mut Client) {
     let request =
         ProduceRequest { transactional_id: Some("tx".into()), ..produce_request("t", 0, batch, -1) };
     assert_eq!(only_partition(client.call(&request, 11).await).error_code, 0);
+
     client.append("t", 0, 1..4).await;
     assert_eq!(markers::abort(client, 7, 0, 1).await, ErrorCode::None);
     // The marker has the current time, so `segment.ms` gives it a new segment.

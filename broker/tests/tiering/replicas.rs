@@ -11,10 +11,12 @@ use crate::common::pair::Pair;
 pub(super) async fn reassign(pair: &Pair, topic: &str, replicas: &[i32]) {
     let image = || pair.controller.broker().image();
     until("the topic exists", || image().partition(topic, 0).is_some()).await;
+
     let partitions = vec![ReassignablePartition { replicas: Some(replicas.to_vec()), ..Default::default() }];
     let topics = vec![ReassignableTopic { name: topic.into(), partitions, ..Default::default() }];
     let request = AlterPartitionReassignmentsRequest { timeout_ms: 20_000, topics, ..Default::default() };
     assert_eq!(pair.client().await.call(&request, 0).await.responses[0].partitions[0].error_code, 0);
+
     let is_done = || {
         image()
             .partition(topic, 0)
@@ -33,6 +35,7 @@ pub(super) async fn create_tiered(nodes: &[&Node], configs: &[(&str, &str)]) -> 
     let mut client = connect(nodes[0]).await;
     client.create_on("t", &ids).await;
     set(&mut client, TOPIC, "t", configs).await;
+
     let is_tiered =
         |node: &&Node| node.broker().partitions.find("t", 0).is_some_and(|it| it.is_tiered() == Some(true));
     until("all replicas are tiered", || nodes.iter().all(is_tiered)).await;
@@ -49,6 +52,7 @@ async fn add_replica(settings: &[(&str, &str)]) -> Pair {
     client.append("t", 0, 0..6).await;
     client.until_offset("t", 0, LATEST_TIERED, 4).await;
     client.until_offset("t", 0, EARLIEST_LOCAL, 3).await;
+
     reassign(&pair, "t", &[1, 2]).await;
     pair
 }
@@ -58,6 +62,7 @@ async fn a_new_replica_copies_only_the_local_log_and_can_lead() {
     let store = Directory::new();
     let pair = add_replica(&store.settings(&[])).await;
     assert_eq!(local_start(&pair.broker), 3);
+
     reassign(&pair, "t", &[2]).await;
     let mut client = pair.client().await;
     client.until_offset("t", 0, EARLIEST, 0).await;
@@ -82,16 +87,19 @@ async fn a_restart_keeps_the_log_start_below_the_local_start() {
     let (node, mut client) = start_filled(&store.settings(&[]), 4).await;
     set(&mut client, TOPIC, "t", &[("retention.bytes", "2000")]).await;
     until("the first segment expires", || store.objects("t").len() == 6).await;
+
     for (name, percent) in [("", (BATCH_BYTES * 3.0 / 20.0).floor()), ("local", BATCH_BYTES * 100.0)] {
         let labels = r#"{topic="t",partition="0"}"#;
         let metric = format!("kafka_log_remote_remotelogmanager_{name}retentionsizeinpercent{labels}");
         until_eq(&metric, percent, async || scrape_node(&node.node).await[&metric]).await;
     }
+
     let node = node.restart(&store.settings(&[])).await;
     let mut client = node.client().await;
     client.until_offset("t", 0, EARLIEST_LOCAL, 3).await;
     assert_eq!(client.offset("t", 0, EARLIEST).await, Ok(1));
     client.assert_reads(1..4).await;
+
     client.append("t", 0, 4..5).await;
     client.until_offset("t", 0, EARLIEST_LOCAL, 4).await;
     client.assert_reads(2..5).await;

@@ -180,6 +180,7 @@ impl S3Mock {
             return StatusCode::NOT_FOUND.into_response();
         };
         let Some(range) = headers.get("range") else { return data.into_response() };
+
         let (first, last) = range.to_str().unwrap().trim_start_matches("bytes=").split_once('-').unwrap();
         let [first, last] = [first, last].map(|it| it.parse::<usize>().unwrap().min(data.len() - 1));
         let range = [("content-range", format!("bytes {first}-{last}/{}", data.len()))];
@@ -192,10 +193,12 @@ impl S3Mock {
         if let Some(response) = self.rejection(Operation::Upload, key) {
             return response;
         }
+
         let mut objects = self.objects.lock();
         if headers.contains_key("if-none-match") && objects.contains_key(key) {
             return StatusCode::PRECONDITION_FAILED.into_response();
         }
+
         objects.insert(key.to_owned(), body);
         StatusCode::OK.into_response()
     }

@@ -5,28 +5,28 @@ use std::fmt;
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
-    /// Name and password as they are.
+    /// `PLAIN`, which sends the username and password unprotected.
     Plain,
-    /// A proof of the password.
+    /// `SCRAM-SHA-256`.
     ScramSha256,
-    /// The same with a longer hash.
+    /// `SCRAM-SHA-512`.
     ScramSha512,
 }
 
-/// As whom a node is called.
+/// The SASL credentials for connecting to a node.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {
-    /// How that is proven.
+    /// The mechanism to authenticate with.
     pub mechanism: Mechanism,
-    /// The user.
+    /// The username.
     pub user: String,
     /// The user's password.
     pub password: String,
-    /// User and password are the id and the secret of a delegation token.
+    /// Whether `user` and `password` are the ID and secret of a delegation token.
     pub is_token: bool,
 }
 
-/// Without the password.
+/// Omits the password.
 impl fmt::Debug for Login {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Login")
@@ -37,7 +37,7 @@ impl fmt::Debug for Login {
 }
 
 impl Mechanism {
-    /// Its registered name.
+    /// The mechanism's name in a SASL handshake.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -48,7 +48,7 @@ impl Mechanism {
 }
 
 impl Login {
-    /// The only message of PLAIN.
+    /// The client's single message in the PLAIN mechanism.
     pub(crate) fn plain(&self) -> Vec<u8> {
         format!("\0{}\0{}", self.user, self.password).into_bytes()
     }

@@ -26,6 +26,7 @@ pub(crate) fn first(bytes: &[u8]) -> Option<DerElement<'_>> {
         }
         _ => return None,
     };
+
     let (content, after) = rest.split_at_checked(length)?;
     Some(DerElement { tag: *tag, content, encoded: bytes.get(..bytes.len() - after.len())? })
 }

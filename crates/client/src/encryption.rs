@@ -1,4 +1,4 @@
-//! What carries the bytes of a connection: TCP, or TLS over it.
+//! TLS for outgoing connections, with an optional fallback to plaintext.
 
 use std::fmt;
 use std::io;
@@ -15,10 +15,10 @@ use crate::environment::Stream;
 /// The read buffer of a connection, in bytes. rustls would otherwise make a system call for every 4 KiB.
 const READ_BUFFER: usize = 32 * 1024;
 
-/// Returns the settings for a new connection; `None` while there is no certificate.
+/// Returns the TLS config for a new connection, or `None` while no certificate is available.
 type Settings = dyn Fn() -> Option<Arc<ClientConfig>> + Send + Sync;
 
-/// How a node is spoken to by TLS.
+/// The TLS settings for connecting to a node.
 #[derive(Clone)]
 pub struct Encryption {
     settings: Arc<Settings>,
@@ -28,8 +28,8 @@ pub struct Encryption {
 }
 
 impl Encryption {
-    /// Each connection begins with the settings that there are then. A node that speaks no TLS, or does not
-    /// believe us, is spoken to in plain text unless TLS `is_needed`.
+    /// `settings` is called for each new connection. Unless TLS is required, the connection falls back to
+    /// plaintext if the node does not support TLS or rejects our certificate.
     pub fn new(
         settings: impl Fn() -> Option<Arc<ClientConfig>> + Send + Sync + 'static,
         is_needed: bool,
@@ -42,7 +42,7 @@ impl Encryption {
         }
     }
 
-    /// Falls back to plaintext only if the node speaks no TLS, and never after a certificate error.
+    /// Falls back to plaintext only if the node does not support TLS, and never after a certificate error.
     #[must_use]
     pub fn strict(self) -> Self {
         Self { is_strict: true, ..self }
@@ -62,22 +62,22 @@ impl Encryption {
         !(self.is_needed() || (self.is_strict && is_rejected))
     }
 
-    /// Says whether plain text will do from now on, here and in all clones.
+    /// Sets whether future connections require TLS. This affects all clones.
     pub fn set_needed(&self, is_needed: bool) {
         self.is_needed.store(is_needed, Ordering::Relaxed);
     }
 
-    /// Whether it is worth a try.
+    /// Whether TLS is required or a certificate is available.
     pub(crate) fn is_possible(&self) -> bool {
         self.is_needed() || (self.settings)().is_some()
     }
 
-    /// Whether plain text will not do.
     pub(crate) fn is_needed(&self) -> bool {
         self.is_needed.load(Ordering::Relaxed)
     }
 
-    /// Shakes hands with the node at `address`, a `host:port`. It must have a certificate for that host.
+    /// Performs the TLS handshake. The node's certificate must be valid for the host in `address`
+    /// (`host:port`).
     pub(crate) async fn begin(&self, address: &str, socket: Box<dyn Stream>) -> io::Result<Box<dyn Stream>> {
         let settings = (self.settings)().ok_or_else(|| {
             io::Error::other(
@@ -85,21 +85,24 @@ impl Encryption {
                  certificate and key files",
             )
         })?;
+
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
+
         let socket = BufReader::with_capacity(READ_BUFFER, socket);
         Ok(Box::new(TlsConnector::from(settings).connect(name, socket).await?))
     }
 }
 
-/// The message of an I/O error, with words where rustls would print the debug output of a certificate error.
+/// Formats an I/O error, with readable text for the certificate errors that rustls prints as debug output.
 pub fn describe_io_error(error: &io::Error) -> String {
     let problem = match error.get_ref().and_then(|it| it.downcast_ref()) {
         Some(rustls::Error::Other(other)) => return other.to_string(),
         Some(rustls::Error::InvalidCertificate(problem)) => problem,
         _ => return error.to_string(),
     };
+
     let words = match problem {
         CertificateError::UnknownIssuer => "it is not signed by a trusted CA (UnknownIssuer)".to_owned(),
         CertificateError::BadSignature => "a signature does not match its key (BadSignature)".to_owned(),

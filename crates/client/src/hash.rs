@@ -1,10 +1,10 @@
-//! The hashes of SCRAM (RFC 5802, 7677): both sides of a login make them, and whoever stores a password.
+//! SCRAM key derivation (RFC 5802, RFC 7677), for clients, servers and code that stores credentials.
 
 use std::num::NonZeroU32;
 
 use aws_lc_rs::{digest, hmac, pbkdf2};
 
-/// By which hash a mechanism of SCRAM works.
+/// The hash function of a SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScramHash {
     /// `SCRAM-SHA-256`.
@@ -14,28 +14,29 @@ pub enum ScramHash {
 }
 
 impl ScramHash {
-    /// A password, hashed so often with a salt.
+    /// Derives `SaltedPassword` with PBKDF2.
     pub fn salted(self, password: &str, salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
         let (algorithm, length) = match self {
             Self::Sha256 => (pbkdf2::PBKDF2_HMAC_SHA256, digest::SHA256_OUTPUT_LEN),
             Self::Sha512 => (pbkdf2::PBKDF2_HMAC_SHA512, digest::SHA512_OUTPUT_LEN),
         };
+
         let mut salted = vec![0; length];
         pbkdf2::derive(algorithm, iterations, salt, password.as_bytes(), &mut salted);
         salted
     }
 
-    /// What the caller proves that it has, from a salted password.
+    /// Derives `ClientKey`, which the client proves that it has.
     pub fn client_key(self, salted: &[u8]) -> Vec<u8> {
         self.sign(salted, b"Client Key")
     }
 
-    /// By which the node proves that it knows the caller.
+    /// Derives `ServerKey`, with which the server proves that it has the user's credential.
     pub fn server_key(self, salted: &[u8]) -> Vec<u8> {
         self.sign(salted, b"Server Key")
     }
 
-    /// What a node keeps of a client key.
+    /// Derives `StoredKey`, the hash of the client key that the server stores.
     pub fn stored_key(self, client_key: &[u8]) -> Vec<u8> {
         let algorithm = match self {
             Self::Sha256 => &digest::SHA256,
@@ -44,7 +45,7 @@ impl ScramHash {
         digest::digest(algorithm, client_key).as_ref().to_vec()
     }
 
-    /// Signs a message with a key.
+    /// Computes the HMAC of `message`.
     pub fn sign(self, key: &[u8], message: &[u8]) -> Vec<u8> {
         let algorithm = match self {
             Self::Sha256 => hmac::HMAC_SHA256,

@@ -6,7 +6,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 
-/// A certificate with its key, and the authorities whose certificates are accepted.
+/// A certificate, its private key, and the trusted CA certificates.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub(crate) certified: Arc<CertifiedKey>,
@@ -14,7 +14,7 @@ pub struct Identity {
     pub(crate) authorities: Vec<CertificateDer<'static>>,
 }
 
-/// Two are the same if they show and accept the same certificates.
+/// Identities are equal if they present and trust the same certificates.
 impl PartialEq for Identity {
     fn eq(&self, other: &Self) -> bool {
         self.certified.cert == other.certified.cert && self.authorities == other.authorities

@@ -1,6 +1,7 @@
-//! A connection to a Kafka node, as the operator, the tools and other brokers open it: length-prefixed
-//! frames, versions negotiated once, requests with a deadline, one at a time or in a pipeline. With the
-//! feature `admin`: the way to its admin port.
+//! A Kafka protocol client for the operator, the tools and inter-node connections.
+//!
+//! A connection negotiates API versions once, and then sends requests with a timeout, one at a time or
+//! pipelined. The `admin` feature adds a client for a node's admin port.
 
 #[cfg(feature = "admin")]
 pub mod admin;
@@ -42,74 +43,74 @@ pub use hash::ScramHash;
 pub use pipeline::Sent;
 pub use rustls::ClientConfig;
 
-/// How a connection behaves.
+/// The settings of a connection.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// `client.id` of every request.
     pub client_id: Str,
-    /// For connecting, and for each request with its answer.
+    /// The timeout for connecting, and for each request.
     pub deadline: Duration,
-    /// The longest answer that is read, in bytes. Memory grows with what arrives, not with what is announced.
+    /// The maximum response size. The buffer grows as data arrives, and is not sized by the length prefix.
     pub longest_answer: usize,
-    /// What the node asks for beyond that.
+    /// The TLS and SASL settings.
     pub security: Security,
 }
 
-/// How a connection is protected. By default it is not.
+/// A connection's encryption and authentication. The default is unauthenticated plaintext.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
-    /// TLS; `None` is plain text.
+    /// The TLS settings, or `None` for plaintext.
     pub encryption: Option<Encryption>,
-    /// As whom the node is called by SASL.
+    /// The SASL credentials, or `None` to skip SASL.
     pub login: Option<Arc<Login>>,
 }
 
-/// Why there is no usable answer.
+/// An error from connecting or from a request.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The network.
+    /// A network or TLS error.
     #[error("{address}: {}", describe_io_error(.source))]
     Io {
-        /// Whom we talked to.
+        /// The node's address.
         address: String,
-        /// What happened.
+        /// The underlying error.
         source: io::Error,
     },
-    /// No answer in time.
+    /// The connection attempt or request timed out.
     #[error("{0} did not respond")]
     Deadline(String),
-    /// The node does not say which versions it serves.
+    /// The node rejected the ApiVersions request.
     #[error("the broker rejected the ApiVersions request: {}; check its version and its log", .0.name())]
     Versions(ErrorCode),
-    /// No common version. Nothing was sent.
+    /// The client and the node support no common version of the API. Nothing was sent.
     #[error(
         "the broker supports no version of {0:?} that this client supports: check the broker's version \
          and the port"
     )]
     Unsupported(ApiKey),
-    /// A request that cannot be written, e.g. text that is too long. Nothing was sent.
+    /// The request cannot be encoded, for example because a string is too long. Nothing was sent.
     #[error("failed to encode the request: {0}")]
     Encode(#[from] EncodeError),
-    /// Bytes that are no answer.
+    /// The response cannot be decoded.
     #[error("failed to decode the broker's response: {0}; check that the address is a Kafka listener")]
     Decode(#[from] DecodeError),
-    /// The node does not let us in.
+    /// SASL authentication failed.
     #[error("authentication failed: {0}")]
     Denied(String),
-    /// An answer of another request, or one without what it must have.
+    /// The response belongs to another request, or lacks required data.
     #[error("the request failed: {0}")]
     Protocol(&'static str),
 }
 
 impl CallError {
-    /// Whether the connection is as good as before: nothing was sent.
+    /// Whether nothing was sent, so that the connection is still usable.
     pub fn is_harmless(&self) -> bool {
         matches!(self, Self::Unsupported(_) | Self::Encode(_))
     }
 }
 
-/// `host:port`, with brackets around an address of IPv6.
+/// Formats `host:port`, with brackets around an IPv6 address.
 pub fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
@@ -126,13 +127,13 @@ async fn in_time<T>(
     outcome(address, timeout(options.deadline, step).await.ok())
 }
 
-/// `None` is what came too late.
+/// A `result` of `None` means that the operation timed out.
 fn outcome<T>(address: &str, step: Option<io::Result<T>>) -> Result<T, CallError> {
     let done = step.ok_or_else(|| CallError::Deadline(address.to_owned()))?;
     done.map_err(|source| CallError::Io { address: address.to_owned(), source })
 }
 
-/// The lowest and the highest version of each API that a node serves, by the API's key.
+/// The lowest and highest version that a node supports, by API key.
 pub type Versions = HashMap<i16, (i16, i16)>;
 
 /// A connection to one node.
@@ -143,29 +144,31 @@ pub struct Connection {
     options: Options,
     versions: Arc<Versions>,
     correlation_id: i32,
-    /// What has arrived of the next answers.
+    /// Bytes that were received but not yet decoded.
     unread: BytesMut,
-    /// When we have to say again who we are.
+    /// The time at which SASL reauthentication is due.
     renewed_at: Option<Instant>,
     is_encrypted: bool,
 }
 
 impl Connection {
-    /// Connects to a `host:port` and asks for the versions.
+    /// Connects to a `host:port`, negotiates API versions, and authenticates if configured.
     ///
     /// # Errors
-    /// When the node cannot be reached in time or does not answer as Kafka does.
+    /// The node cannot be reached in time, does not speak the Kafka protocol, or rejects the credentials.
     pub async fn open(address: &str, options: Options) -> Result<Self, CallError> {
         let socket = connect(address, &options).await?;
         let Some(encryption) = options.security.encryption.clone().filter(Encryption::is_possible) else {
             return Self::greet(socket, address, options).await;
         };
+
         let encrypted = async {
             let stream = in_time(address, &options, encryption.begin(address, socket)).await?;
             let mut options = options.clone();
             options.security.login.take_if(|_| encryption.replaces_login);
             Ok(Self { is_encrypted: true, ..Self::greet(stream, address, options).await? })
         };
+
         match encrypted.await {
             Err(CallError::Io { source, .. }) if encryption.may_fall_back(&source) => {
                 let socket = connect(address, &options).await?;
@@ -175,7 +178,7 @@ impl Connection {
         }
     }
 
-    /// Asks for the versions.
+    /// Negotiates API versions and authenticates.
     async fn greet(stream: Box<dyn Stream>, address: &str, options: Options) -> Result<Self, CallError> {
         let address = address.to_owned();
         let versions = Arc::default();
@@ -190,40 +193,43 @@ impl Connection {
             renewed_at: None,
             is_encrypted: false,
         };
+
         let offered = connection.send_at(&ApiVersionsRequest::default(), 0).await?;
         if offered.error_code != 0 {
             let code = ErrorCode::try_from(offered.error_code);
             return Err(CallError::Versions(code.unwrap_or(ErrorCode::UnknownServerError)));
         }
+
         let ranges = offered.api_keys.iter().map(|k| (k.api_key, (k.min_version, k.max_version)));
         connection.versions = Arc::new(ranges.collect());
+
         connection.log_in().await?;
         Ok(connection)
     }
 
-    /// Whether it uses TLS.
+    /// Whether the connection uses TLS.
     pub fn is_encrypted(&self) -> bool {
         self.is_encrypted
     }
 
-    /// What the node serves.
+    /// The API versions that the node supports.
     pub fn versions(&self) -> &Arc<Versions> {
         &self.versions
     }
 
-    /// Sends no version of this API above `highest`.
+    /// Caps the version used for `api` at `highest`.
     pub fn limit_version(&mut self, api: ApiKey, highest: i16) {
         if let Some((_, served)) = Arc::make_mut(&mut self.versions).get_mut(&api.code()) {
             *served = highest.min(*served);
         }
     }
 
-    /// Gives the next requests so much time.
+    /// Sets the timeout for subsequent requests.
     pub fn set_deadline(&mut self, deadline: Duration) {
         self.options.deadline = deadline;
     }
 
-    /// The highest version of a request that both sides know.
+    /// The highest version of a request that both sides support.
     fn common_version<R: Request>(&self) -> Result<i16, CallError> {
         let served = self.versions.get(&R::KEY.code());
         let common = served.and_then(|(lowest, highest)| {
@@ -233,27 +239,28 @@ impl Connection {
         common.ok_or(CallError::Unsupported(R::KEY))
     }
 
-    /// Sends a request in the highest common version and waits for its answer.
+    /// Sends a request in the highest common version, and waits for the response.
     ///
     /// # Errors
-    /// After an error that is not [harmless](CallError::is_harmless) the connection cannot be used again. Nor
-    /// can it after a call that was dropped before it was done.
+    /// The connection must not be reused after an error that is not [harmless](CallError::is_harmless), or if
+    /// this future is dropped before it completes.
     pub async fn send<R: Request>(&mut self, request: &R) -> Result<R::Response, CallError> {
         let version = self.common_version::<R>()?;
         self.renew().await?;
         self.send_at(request, version).await
     }
 
-    /// As [`Connection::send`], but `build` makes the request for the version in which it is sent.
+    /// Like [`Connection::send`], but `build` creates the request for the negotiated version.
     ///
     /// # Errors
-    /// As [`Connection::send`].
+    /// See [`Connection::send`].
     pub async fn send_for<R: Request>(
         &mut self,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, CallError> {
         let version = self.common_version::<R>()?;
         self.renew().await?;
+
         let body = self.encode(&build(version), version)?;
         let sent = self.write::<R>(body, version).await?;
         self.receive(&sent).await

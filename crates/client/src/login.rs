@@ -1,5 +1,4 @@
-//! Says to a node who calls it, by SASL, and says it again when the node would soon not believe it any more
-//! (KIP-368).
+//! SASL authentication, and reauthentication before the session expires (KIP-368).
 
 use std::time::Duration;
 
@@ -12,9 +11,10 @@ use super::scram::{Scram, is_proven};
 use super::{CallError, Connection};
 
 impl Connection {
-    /// Says who we are, if the node asks for that.
+    /// Authenticates with SASL, if credentials are configured.
     pub(super) async fn log_in(&mut self) -> Result<(), CallError> {
         let Some(login) = self.options.security.login.clone() else { return Ok(()) };
+
         let request = SaslHandshakeRequest { mechanism: Str::from(login.mechanism.name()) };
         let chosen = self.send_at(&request, self.common_version::<SaslHandshakeRequest>()?).await?;
         if chosen.error_code != 0 {
@@ -25,6 +25,7 @@ impl Connection {
                 login.mechanism.name()
             )));
         }
+
         let last = if login.mechanism == Mechanism::Plain {
             self.prove(login.plain()).await?
         } else {
@@ -37,6 +38,7 @@ impl Connection {
             let (proof, expected) = answer.ok_or(CallError::Protocol(
                 "the node sent no valid SCRAM challenge: check the port and the SASL mechanism",
             ))?;
+
             let last = self.prove(proof).await?;
             if !is_proven(&last.auth_bytes, &expected) {
                 return Err(CallError::Protocol(
@@ -46,8 +48,9 @@ impl Connection {
             }
             last
         };
+
         let lifetime = u64::try_from(last.session_lifetime_ms).ok().filter(|ms| *ms > 0);
-        // Early enough for the answer to come in time.
+        // Reauthenticate at 90% of the session lifetime, so that the exchange completes before it expires.
         self.renewed_at = lifetime.map(|ms| Instant::now() + Duration::from_millis(ms / 10 * 9));
         Ok(())
     }
@@ -58,21 +61,22 @@ impl Connection {
         if answer.error_code == 0 {
             return Ok(answer);
         }
+
         let reason = answer
             .error_message
             .map_or_else(|| "invalid username or password".to_owned(), |it| it.to_string());
         Err(CallError::Denied(reason))
     }
 
-    /// Whether the node will soon not believe who we are any more.
+    /// Whether the SASL session is about to expire.
     pub fn is_login_due(&self) -> bool {
         self.renewed_at.is_some_and(|at| at <= Instant::now())
     }
 
-    /// Says again who we are, if that is due. No request may be under way then.
+    /// Reauthenticates if the session is about to expire. No request may be in flight in that case.
     ///
     /// # Errors
-    /// As [`Connection::open`].
+    /// See [`Connection::open`].
     pub async fn renew(&mut self) -> Result<(), CallError> {
         if self.is_login_due() { self.log_in().await } else { Ok(()) }
     }

@@ -1,4 +1,4 @@
-//! Frames on a connection. Several requests may be under way; their answers come in the same order.
+//! Request framing and pipelining. Several requests may be in flight, and their responses arrive in order.
 
 use std::io;
 use std::marker::PhantomData;
@@ -12,12 +12,12 @@ use tokio::time::{Instant, timeout_at};
 use super::{CallError, Connection};
 
 const LENGTH: usize = 4;
-/// Memory for an answer whose length is not known yet, in bytes.
+/// The buffer size for a response whose length is not known yet.
 pub(super) const FIRST: usize = 4 * 1024;
-/// The buffer of an answer grows by this many bytes, or by as many as have arrived if that is more.
+/// The response buffer grows by at most this many bytes at a time, or doubles if that is more.
 const STEP: usize = 64 * 1024;
 
-/// A request that waits for its answer.
+/// A request that was sent and awaits its response.
 #[derive(Debug)]
 pub struct Sent<R> {
     correlation_id: i32,
@@ -27,32 +27,34 @@ pub struct Sent<R> {
 }
 
 impl Connection {
-    /// Sends a request and leaves its answer to [`Connection::receive`]. The caller has to
-    /// [renew](Connection::renew) the login.
+    /// Sends a request without waiting for the response, which [`Connection::receive`] reads. The caller is
+    /// responsible for [reauthentication](Connection::renew).
     ///
     /// # Errors
-    /// As [`Connection::send`].
+    /// See [`Connection::send`].
     pub async fn submit<R: Request>(&mut self, request: &R) -> Result<Sent<R>, CallError> {
         let version = self.common_version::<R>()?;
         let body = self.encode(request, version)?;
         self.write(body, version).await
     }
 
-    /// The answer to the oldest request. A call that is dropped loses nothing.
+    /// Reads the response to `sent`, which must be the oldest in-flight request. This method is cancel-safe.
     ///
     /// # Errors
-    /// As [`Connection::send`].
+    /// See [`Connection::send`].
     pub async fn receive<R: Request>(&mut self, sent: &Sent<R>) -> Result<R::Response, CallError> {
         let frame = timeout_at(sent.due, self.read_frame()).await;
         let mut decoder = Decoder::new(crate::outcome(&self.address, frame.ok())?);
+
         let header = ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(sent.version))?;
         if header.correlation_id != sent.correlation_id {
             return Err(CallError::Protocol("the response's correlation ID does not match the request"));
         }
+
         Ok(R::Response::decode(&mut decoder, sent.version)?)
     }
 
-    /// Writes the request that was encoded last.
+    /// Writes `body`, which must be the most recently encoded request.
     pub(super) async fn write<R>(&mut self, body: Bytes, version: i16) -> Result<Sent<R>, CallError> {
         let due = Instant::now() + self.options.deadline;
         let written = timeout_at(due, self.write_frame(&body)).await;
@@ -71,6 +73,7 @@ impl Connection {
         if self.unread.is_empty() {
             self.unread.reserve(FIRST);
         }
+
         self.read_until(LENGTH).await?;
         let length = usize::try_from((&self.unread[..]).get_u32()).unwrap_or(usize::MAX);
         if length > self.options.longest_answer {
@@ -82,17 +85,19 @@ impl Connection {
                 ),
             ));
         }
+
         self.read_until(length.saturating_add(LENGTH)).await?;
         self.unread.advance(LENGTH);
         let frame = self.unread.split_to(length).freeze();
         if self.unread.is_empty() {
-            // An idle connection must not keep the memory of its last answer.
+            // An idle connection must not keep the buffer of its last response.
             self.unread = BytesMut::new();
         }
+
         Ok(frame)
     }
 
-    /// Reads until at least `length` bytes are unread.
+    /// Reads until at least `length` bytes are buffered.
     async fn read_until(&mut self, length: usize) -> io::Result<()> {
         while self.unread.len() < length {
             self.unread.reserve((length - self.unread.len()).min(self.unread.len().max(STEP)));

@@ -1,67 +1,67 @@
-//! What a node reports about access to it.
+//! A node's report on its security settings, and on the violations it saw in permissive mode.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-/// The settings of security that are in force, and whom a trial has let in.
+/// The security settings in effect, and the clients and requests that only permissive mode allowed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessReport {
-    /// The [`fingerprint`] of the last security file that took effect as a whole; none without such a file.
+    /// The [`fingerprint`] of the last security config file that was applied completely, if any.
     pub in_force: Option<String>,
     /// The [`fingerprint`] of the revocation list in effect, or empty if there is no list. Absent if the node
     /// would not read one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revocations: Option<String>,
-    /// Why files have no effect.
+    /// The errors that kept files from being applied.
     pub problems: Vec<String>,
-    /// For how long the node has watched its clients.
+    /// How long the node has been recording violations.
     pub watched_ms: u64,
-    /// The latest clients that a closed listener would have refused.
+    /// Recent clients that a secured listener would have rejected.
     pub open_clients: Vec<Seen<OpenClient>>,
-    /// The latest requests that the authorizer would have refused.
+    /// Recent requests that the authorizer would have denied.
     pub denials: Vec<Seen<Denial>>,
 }
 
-/// Something that a trial has seen.
+/// A violation recorded in permissive mode, with the time of its last occurrence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Seen<T> {
-    /// What it was.
+    /// The violation.
     pub what: T,
     /// How long ago it was last seen.
     pub ago_ms: u64,
 }
 
-/// What a connection lacks.
+/// The security requirement that a connection does not meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Lack {
-    /// It is not encrypted.
+    /// The connection is not encrypted.
     Tls,
-    /// The client has not said who it is.
+    /// The client has not authenticated.
     Authentication,
 }
 
-/// A client that a closed listener would have refused.
+/// A client that a secured listener would have rejected.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OpenClient {
-    /// The listener, in capitals.
+    /// The listener name, in upper case.
     pub listener: String,
-    /// Why.
+    /// The requirement that the client does not meet.
     pub lacks: Lack,
-    /// Where the client is.
+    /// The client's address.
     pub address: String,
-    /// What it calls itself.
+    /// The client's `client.id`.
     pub client_id: String,
 }
 
-/// What the authorizer would have refused.
+/// An operation that the authorizer would have denied.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Denial {
-    /// To whom: `User:ada`.
+    /// The principal, such as `User:ada`.
     pub principal: String,
     /// `Topic`, `Group`, `Cluster` and so on.
     pub resource_type: String,

@@ -1,4 +1,4 @@
-//! The client of an admin port. Each request has a connection of its own, since requests are rare.
+//! The HTTPS client for a node's admin port. Requests are rare, so each opens a new connection.
 
 use std::future::Future;
 use std::io;
@@ -23,41 +23,40 @@ use super::{
 };
 use crate::environment::{self, Stream};
 
-/// The longest answer that is read, in bytes.
 const LONGEST_ANSWER: usize = 1 << 20;
 
-/// Why there is no answer.
+/// An error from an admin request.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
-    /// The network failed, or one side refuses the other's certificate.
+    /// A network error, or one side rejected the other's certificate.
     #[error("{address}: {source}")]
     Io {
-        /// Whom we talked to.
+        /// The node's address.
         address: String,
-        /// What happened.
+        /// The underlying error.
         source: io::Error,
     },
-    /// No answer in time.
+    /// The request timed out.
     #[error("{0} did not respond")]
     Deadline(String),
     /// The node is not the active controller.
     #[error("the node is not the active controller")]
     NotActive(NotActive),
-    /// The node answered with an error.
+    /// The node responded with an error status.
     #[error("the node responded with status {code}: {text}")]
     Refused {
         /// The HTTP status.
         code: u16,
-        /// The text that came with it.
+        /// The start of the response body.
         text: String,
     },
-    /// The answer cannot be read.
+    /// The response is malformed.
     #[error("invalid response: {0}")]
     Protocol(String),
-    /// The name is not one that a certificate can have.
+    /// The name is not a valid TLS server name.
     #[error("{0} is not a valid host name")]
     Name(String),
-    /// The identity cannot be used.
+    /// TLS cannot be set up with the client's certificates.
     #[error(transparent)]
     Identity(#[from] IdentityError),
 }
@@ -75,11 +74,11 @@ pub struct AdminClient {
 }
 
 impl AdminClient {
-    /// A client that shows the certificate of `identity`. It connects to `address`, a `host:port`, where the
-    /// node must show a certificate for `name`. Each request with its answer may take as long as `deadline`.
+    /// Creates a client that connects to `address` (`host:port`) and presents the certificate of `identity`.
+    /// The node must present a certificate for `name`. `deadline` is the timeout of each request.
     ///
     /// # Errors
-    /// `name` is no host name, or the identity cannot be used.
+    /// `name` is not a valid host name, or TLS cannot be set up with `identity`.
     pub fn new(
         identity: &Identity,
         address: String,
@@ -99,99 +98,99 @@ impl AdminClient {
         })
     }
 
-    /// The certificate that the node showed on the first connection; none before.
+    /// The certificate that the node presented on the first connection, or `None` before that.
     pub fn shown(&self) -> Option<&[u8]> {
         self.shown.get().map(AsRef::as_ref)
     }
 
-    /// Asks the active controller whether the node may stop now, where up to `at_a_time` nodes may be away at
-    /// once.
+    /// Requests permission from the active controller to stop `node` now. At most `at_a_time` nodes may be
+    /// down at once.
     ///
     /// # Errors
-    /// [`AdminError::NotActive`] from any other controller; and where there is no answer.
+    /// The request fails. A node that is not the active controller returns [`AdminError::NotActive`].
     pub async fn ask_permit(&self, node: i32, at_a_time: usize) -> Result<Permit, AdminError> {
         let body = serde_json::to_vec(&PermitRequest { node, at_a_time }).unwrap_or_default();
         self.ask(Method::POST, PERMIT, body).await
     }
 
-    /// Tells the active controller that the node does not stop after all.
+    /// Releases the permit of a node that will not be stopped after all.
     ///
     /// # Errors
-    /// As [`AdminClient::ask_permit`].
+    /// The request fails, or the node is not the active controller.
     pub async fn return_permit(&self, node: i32) -> Result<(), AdminError> {
         self.in_time(self.exchange(Method::DELETE, &format!("{PERMIT}/{node}"), Vec::new())).await.map(drop)
     }
 
-    /// Asks whether the node has caught up.
+    /// Fetches the node's progress in log recovery and replication.
     ///
     /// # Errors
-    /// Where it does not answer.
+    /// The request fails.
     pub async fn caught_up(&self) -> Result<CaughtUp, AdminError> {
         self.ask(Method::GET, CAUGHT_UP, Vec::new()).await
     }
 
-    /// Asks who the node is, and for its state.
+    /// Fetches the node's identity and current state.
     ///
     /// # Errors
-    /// Where it does not answer.
+    /// The request fails.
     pub async fn state(&self) -> Result<NodeState, AdminError> {
         self.ask(Method::GET, STATE, Vec::new()).await
     }
 
-    /// Asks which settings of security are in force, and whom a trial has let in.
+    /// Fetches the security settings in effect, and the violations seen in permissive mode.
     ///
     /// # Errors
-    /// Where it does not answer. An earlier release refuses with 404.
+    /// The request fails. Older releases respond with 404.
     pub async fn access(&self) -> Result<AccessReport, AdminError> {
         self.ask(Method::GET, ACCESS, Vec::new()).await
     }
 
-    /// Asks a broker for its traffic, and for the transactions that look late.
+    /// Fetches a broker's traffic counters and late transactions.
     ///
     /// # Errors
-    /// Where it does not answer. An earlier release refuses with 404, as does a node that is no broker.
+    /// The request fails. Older releases and controller-only nodes respond with 404.
     pub async fn activity(&self) -> Result<Activity, AdminError> {
         self.ask(Method::GET, ACTIVITY, Vec::new()).await
     }
 
-    /// Asks a broker where its partitions end, and what its groups have committed.
+    /// Fetches a broker's high watermarks and the committed offsets of its groups.
     ///
     /// # Errors
-    /// As [`AdminClient::activity`].
+    /// See [`AdminClient::activity`].
     pub async fn progress(&self) -> Result<Progress, AdminError> {
         self.ask(Method::GET, PROGRESS, Vec::new()).await
     }
 
-    /// Asks a broker for the size and traffic of its replicas.
+    /// Fetches the size and traffic of a broker's replicas.
     ///
     /// # Errors
-    /// As [`AdminClient::activity`].
+    /// See [`AdminClient::activity`].
     pub async fn load(&self) -> Result<LoadReport, AdminError> {
         self.ask(Method::GET, LOAD, Vec::new()).await
     }
 
-    /// Asks for the state of tiered storage.
+    /// Fetches the state of tiered storage.
     ///
     /// # Errors
-    /// As [`AdminClient::activity`].
+    /// See [`AdminClient::activity`].
     pub async fn tiering(&self) -> Result<TieringReport, AdminError> {
         self.ask(Method::GET, TIERING, Vec::new()).await
     }
 
-    /// Asks for the addresses that the broker advertises.
+    /// Fetches the broker's advertised addresses.
     ///
     /// # Errors
-    /// Where it does not answer, or the node is no broker.
+    /// The request fails, or the node is not a broker.
     pub async fn addresses(&self) -> Result<Addresses, AdminError> {
         self.ask(Method::GET, ADDRESSES, Vec::new()).await
     }
 
-    /// Sets the addresses that the broker advertises. It accepts them at once, and then registers them with
-    /// the controller.
+    /// Sets the broker's advertised addresses. The broker responds immediately, and registers them with the
+    /// controller afterward.
     ///
     /// # Errors
-    /// [`AdminError::Refused`] with 400 where they are not valid; and where the node does not answer or is no
-    /// broker.
+    /// The request fails, or the node is not a broker. Invalid addresses result in [`AdminError::Refused`]
+    /// with status 400.
     pub async fn set_addresses(&self, addresses: &Addresses) -> Result<(), AdminError> {
         let body = serde_json::to_vec(addresses).unwrap_or_default();
         self.in_time(self.exchange(Method::PUT, ADDRESSES, body)).await.map(drop)
@@ -225,6 +224,7 @@ impl AdminClient {
             self.shown.get_or_init(|| certificate);
             return Ok(stream);
         }
+
         self.start_tls(environment::connect(&self.address).await?).await
     }
 
@@ -240,6 +240,7 @@ impl AdminClient {
         let told = |error: hyper::Error| self.io(io::Error::other(error));
         let stream = self.connect().await.map_err(|error| self.io(error))?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(told)?;
+
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -247,18 +248,21 @@ impl AdminClient {
             .header(CONTENT_TYPE, "application/json")
             .body(Full::new(Bytes::from(body)))
             .map_err(|error| AdminError::Protocol(error.to_string()))?;
+
         let answer = async {
             let response = sender.send_request(request).await.map_err(told)?;
             let status = response.status();
             let body = Limited::new(response.into_body(), LONGEST_ANSWER).collect().await;
             let body = body.map_err(|error| AdminError::Protocol(error.to_string()))?.to_bytes();
-            // Dropped here, so that the connection comes to its end.
+            // Dropping the sender lets the connection future complete.
             drop(sender);
             judge(status, body)
         };
+
         let (answer, ended) = tokio::join!(answer, connection);
         match (answer, ended) {
-            // Why the connection ended says more than that it did.
+            // The connection's error has the cause, while the request's only reports that the connection
+            // closed.
             (Err(AdminError::Io { .. }), Err(error)) => Err(told(error)),
             (answer, _) => answer,
         }
@@ -270,6 +274,7 @@ impl AdminClient {
         while let Some(below) = cause.source() {
             cause = below;
         }
+
         let source = io::Error::new(source.kind(), cause.to_string());
         AdminError::Io { address: self.address.clone(), source }
     }
@@ -279,11 +284,13 @@ fn judge(status: StatusCode, body: Bytes) -> Result<Bytes, AdminError> {
     if status.is_success() {
         return Ok(body);
     }
+
     if status == StatusCode::MISDIRECTED_REQUEST
         && let Ok(elsewhere) = serde_json::from_slice(&body)
     {
         return Err(AdminError::NotActive(elsewhere));
     }
+
     let text = String::from_utf8_lossy(&body).chars().take(300).collect();
     Err(AdminError::Refused { code: status.as_u16(), text })
 }

@@ -1,5 +1,5 @@
-//! A certificate with its key, and the authorities whose certificates are accepted: each side of the admin
-//! port has one.
+//! Parses and validates the certificate, private key and trusted CAs of one side of an admin connection, and
+//! builds TLS configs from them.
 
 use std::sync::Arc;
 
@@ -20,73 +20,75 @@ use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 use crate::environment::WallClock;
 use crate::identity::Identity;
 
-/// The name that the operator's certificate is for.
+/// The DNS name in the operator's certificate.
 pub const OPERATOR: &str = "ottla-operator";
-/// `id-kp-clientAuth` (RFC 5280), 1.3.6.1.5.5.7.3.2, as DER has it without tag and length.
+/// The OID of `id-kp-clientAuth` (RFC 5280), 1.3.6.1.5.5.7.3.2, DER-encoded without tag and length.
 const CLIENT_AUTH: [u8; 8] = [0x2B, 6, 1, 5, 5, 7, 3, 2];
 
-/// Why an identity cannot be read or used.
+/// An error in parsing or using an identity.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// No certificate in the text, or one that cannot be read.
+    /// A PEM input is empty or malformed.
     #[error("failed to parse the {what}: {reason}")]
     Unreadable {
-        /// Which of the texts.
+        /// The name of the input: the certificate, the key or the CA certificates.
         what: &'static str,
-        /// What is wrong.
+        /// The parse error.
         reason: String,
     },
-    /// The key is another certificate's, or of a kind that is not known.
+    /// The key does not match the certificate, or its type is unsupported.
     #[error(
         "the private key does not match the certificate, or is of an unsupported type: provide the \
          certificate's own key ({0})"
     )]
     Key(rustls::Error),
-    /// None of the authorities vouches for the certificate, now and for this purpose.
+    /// The certificate is not signed by a trusted CA, not currently valid, or not valid for the purpose.
     #[error(
         "the certificate failed validation: {0}; it must be signed by a trusted CA, be valid now and \
          allow this key usage"
     )]
     Invalid(webpki::Error),
-    /// The authorities cannot be used.
+    /// TLS cannot be set up with the CA certificates.
     #[error("failed to set up TLS with the CA certificates: {0}")]
     Authorities(String),
 }
 
-/// What a certificate is to be used for.
+/// The extended key usage that a certificate must allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// To answer.
+    /// Server authentication.
     Server,
-    /// To ask: the operator's.
+    /// Client authentication, as in the operator's certificate.
     Client,
-    /// Both: a node's, since nodes also ask each other.
+    /// Both, as in a node's certificate, because nodes also connect to each other.
     Both,
 }
 
 impl Identity {
-    /// Reads PEM: a certificate (and those between it and an authority), its private key, the authorities'
-    /// certificates.
+    /// Parses a certificate with its intermediates, its private key and the CA certificates, all in PEM
+    /// format.
     ///
     /// # Errors
-    /// Something is missing, cannot be read, or the key is not the certificate's.
+    /// An input is empty or malformed, or the key does not match the certificate.
     pub fn read(certificate: &[u8], key: &[u8], authorities: &[u8]) -> Result<Self, IdentityError> {
         let chain = certificates("certificate", certificate)?;
         let key = PrivateKeyDer::from_pem_slice(key)
             .map_err(|error| IdentityError::Unreadable { what: "key", reason: error.to_string() })?;
         let authorities = certificates("CA certificates", authorities)?;
+
         let mut roots = RootCertStore::empty();
         for authority in &authorities {
             roots.add(authority.clone()).map_err(|error| IdentityError::Authorities(error.to_string()))?;
         }
+
         let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(IdentityError::Key)?;
         Ok(Self { certified: Arc::new(certified), roots: Arc::new(roots), authorities })
     }
 
-    /// Whether one of the authorities vouches for the certificate, at this time and for this purpose.
+    /// Verifies that the certificate is signed by a trusted CA, and valid for `purpose` at `now`.
     ///
     /// # Errors
-    /// It does not; expired, for instance, or another authority's.
+    /// Verification fails, for example because the certificate has expired or its issuer is not trusted.
     pub fn check(&self, purpose: Purpose, now: UnixTime) -> Result<(), IdentityError> {
         let usages = match purpose {
             Purpose::Server => &[KeyUsage::server_auth()][..],
@@ -101,16 +103,18 @@ impl Identity {
             self.authorities.iter().filter_map(|it| anchor_from_trusted_cert(it).ok()).collect();
         let (first, between) = self.certified.cert.split_first().ok_or(webpki::Error::BadDer)?;
         let certificate = EndEntityCert::try_from(first)?;
+
         let algorithms = provider().signature_verification_algorithms.all;
         certificate.verify_for_usage(algorithms, &anchors, between, now, usage, None, None).map(drop)
     }
 
-    /// The TLS settings of an admin port. It accepts only clients with a certificate of one of the
-    /// authorities that holds `now`. Where the port's own certificate names clients among its uses, other
-    /// nodes have such a certificate, too; then only one for [`OPERATOR`] counts.
+    /// The TLS config of an admin port, which requires a client certificate from a trusted CA.
+    ///
+    /// If this node's certificate explicitly allows client authentication at `now`, those of the other nodes
+    /// do too. To keep them out, only a certificate for [`OPERATOR`] is then accepted.
     ///
     /// # Errors
-    /// The authorities cannot be used.
+    /// TLS cannot be set up with the CA certificates.
     pub fn server(&self, now: UnixTime) -> Result<ServerConfig, IdentityError> {
         let believed = self.believed()?;
         self.serving(match self.verify(KeyUsage::required(&CLIENT_AUTH), now) {
@@ -119,7 +123,7 @@ impl Identity {
         })
     }
 
-    /// Accepts clients with a certificate of one of the authorities.
+    /// Accepts any client certificate signed by a trusted CA.
     fn believed(&self) -> Result<Arc<dyn ClientCertVerifier>, IdentityError> {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider());
         verifier.build().map_err(|error| IdentityError::Authorities(error.to_string()))
@@ -133,19 +137,18 @@ impl Identity {
         Ok(config.with_client_cert_verifier(verifier).with_cert_resolver(own))
     }
 
-    /// The TLS settings of a listener for nodes. It accepts only clients with a certificate of one of the
-    /// authorities.
+    /// The TLS config of an inter-node listener, which requires a client certificate from a trusted CA.
     ///
     /// # Errors
-    /// The authorities cannot be used.
+    /// TLS cannot be set up with the CA certificates.
     pub fn listener(&self) -> Result<ServerConfig, IdentityError> {
         self.serving(self.believed()?)
     }
 
-    /// The TLS settings of a client that accepts only servers with a certificate of one of the authorities.
+    /// The TLS config of a client, which requires a server certificate from a trusted CA.
     ///
     /// # Errors
-    /// The authorities cannot be used.
+    /// TLS cannot be set up with the CA certificates.
     pub fn client(&self) -> Result<ClientConfig, IdentityError> {
         let config = ClientConfig::builder_with_details(provider(), Arc::new(WallClock))
             .with_protocol_versions(&[&TLS13]);
@@ -155,7 +158,7 @@ impl Identity {
     }
 }
 
-/// Accepts those whom the inner verifier accepts, if their certificate is for [`OPERATOR`].
+/// Accepts a certificate only if the inner verifier does and it is issued for [`OPERATOR`].
 #[derive(Debug)]
 struct OperatorAlone(Arc<dyn ClientCertVerifier>);
 
@@ -171,6 +174,7 @@ impl ClientCertVerifier for OperatorAlone {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.0.verify_client_cert(end_entity, intermediates, now)?;
+
         let certificate = EndEntityCert::try_from(end_entity)
             .map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))?;
         let expected = ServerName::try_from(OPERATOR).map_err(|error| Error::General(error.to_string()))?;
@@ -179,6 +183,7 @@ impl ClientCertVerifier for OperatorAlone {
             let error = CertificateError::NotValidForNameContext { expected, presented };
             return Err(Error::InvalidCertificate(error));
         }
+
         Ok(verified)
     }
 
@@ -205,7 +210,7 @@ impl ClientCertVerifier for OperatorAlone {
     }
 }
 
-/// Always the same library of cryptography, whatever the process has as its default.
+/// Always aws-lc-rs, regardless of the process's default crypto provider.
 fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: std::sync::LazyLock<Arc<CryptoProvider>> =
         std::sync::LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));

@@ -1,7 +1,7 @@
-//! The admin port of a node: its requests and answers, over HTTP and TLS with a certificate on either side.
+//! The requests and responses of a node's admin port, which serves HTTP over mutual TLS.
 //!
-//! Client and server share these types. They are sent as JSON with names in camelCase. A reader ignores
-//! fields that it does not know.
+//! Client and server share these types. They are sent as JSON with camelCase field names. Unknown fields are
+//! ignored.
 
 mod access;
 mod activity;
@@ -28,13 +28,13 @@ pub use revocation::{InvalidLine, REVOCATION_FILE, Revocation, RevocationList};
 pub use rustls::pki_types::UnixTime;
 pub use tiering::{StoreState, TieringReport};
 
-/// `POST`: may this node stop now; `DELETE` of `/v1/permit/{node}`: it does not stop after all.
+/// `POST` requests permission to stop a node. `DELETE` on `/v1/permit/{node}` releases the permit.
 pub const PERMIT: &str = "/v1/permit";
 /// `GET`: a [`CaughtUp`].
 pub const CAUGHT_UP: &str = "/v1/caught-up";
 /// `GET`: a [`NodeState`].
 pub const STATE: &str = "/v1/state";
-/// `GET`: the [`Addresses`] that are registered; `PUT`: those that are to be, of all listeners.
+/// `GET` returns the registered [`Addresses`]. `PUT` replaces the addresses of all listeners.
 pub const ADDRESSES: &str = "/v1/addresses";
 /// `GET`: an [`AccessReport`].
 pub const ACCESS: &str = "/v1/access";
@@ -46,17 +46,17 @@ pub const LOAD: &str = "/v1/load";
 pub const PROGRESS: &str = "/v1/progress";
 /// `GET`: a [`TieringReport`].
 pub const TIERING: &str = "/v1/tiering";
-/// How many elements of a list an answer names at most.
+/// Lists in responses are truncated to this length.
 pub const AT_MOST: usize = 100;
 
-/// Whether a node may stop now. Asked of the active controller.
+/// A request to the active controller for permission to stop a node now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PermitRequest {
-    /// The node's id.
+    /// The ID of the node to stop.
     pub node: i32,
-    /// How many nodes may be away at once, this one included. Several may be only if they share no partition
-    /// and do not both vote.
+    /// The maximum number of nodes that may be down at once, including this one. Two nodes may be down
+    /// together only if they share no partition and are not both voters.
     #[serde(default = "one")]
     pub at_a_time: usize,
 }
@@ -65,64 +65,65 @@ fn one() -> usize {
     1
 }
 
-/// The active controller's answer, with HTTP's code 200.
+/// The active controller's decision, sent with HTTP status 200.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "verdict", rename_all = "kebab-case", rename_all_fields = "camelCase")]
 pub enum Permit {
-    /// It may stop, if it begins in time.
+    /// The node may stop, if it starts shutting down before the permit expires.
     Granted {
-        /// How long that holds, in ms from now.
+        /// The time until the permit expires, in milliseconds.
         for_ms: u64,
-        /// What the stop costs. It is permitted all the same, because waiting would not make it cheaper.
+        /// The impact on availability. The stop is still permitted, because waiting would not reduce it.
         cost: Cost,
     },
-    /// The node serves nobody, so it may stop at any time.
+    /// The node is not serving, so it may stop at any time.
     NotNeeded,
-    /// Not now.
+    /// The node may not stop now.
     Refused {
-        /// What stands in the way, the first [`AT_MOST`] of it.
+        /// The reasons, truncated to [`AT_MOST`].
         blockers: Vec<Blocker>,
-        /// How much that is in all.
+        /// The total number of blockers.
         count: usize,
     },
 }
 
-/// What a stop costs that was permitted because waiting wins nothing.
+/// The unavoidable impact of a permitted stop on availability.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cost {
-    /// Partitions that will have too few replicas in sync meanwhile, the first [`AT_MOST`].
+    /// The partitions that will have too few in-sync replicas while the node is down, truncated to
+    /// [`AT_MOST`].
     pub partitions: Vec<String>,
-    /// The quorum will have no majority meanwhile.
+    /// The quorum will have no majority while the node is down.
     pub majority: bool,
 }
 
-/// Why a node may not stop now.
+/// A reason why a node may not stop now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "reason", rename_all = "kebab-case", rename_all_fields = "camelCase")]
 pub enum Blocker {
-    /// A partition would have fewer replicas in sync than it needs.
+    /// A partition's ISR would fall below `min.insync.replicas`.
     BelowMinIsr {
-        /// `topic-index`.
+        /// The partition, as `topic-index`.
         partition: String,
-        /// Who would be left.
+        /// The replicas that would remain in the ISR.
         in_sync: Vec<i32>,
-        /// How many have to be.
+        /// The required number of in-sync replicas.
         min_isr: usize,
     },
     /// The metadata quorum would lose its majority.
     Majority {
-        /// Voters that would be left.
+        /// The voters that would remain.
         voters: Vec<i32>,
     },
-    /// Another node may stop, or has stopped and is not back.
+    /// Another node has a permit to stop, or is still down.
     Away {
-        /// That node.
+        /// The other node's ID.
         node: i32,
     },
-    /// The controller does not know yet what its predecessor has permitted.
+    /// The controller was elected recently, and does not know yet which permits its predecessor granted.
     NewController {
-        /// How long that lasts, in ms from now.
+        /// The remaining wait, in milliseconds.
         for_ms: u64,
     },
 }
@@ -141,7 +142,7 @@ impl fmt::Display for Blocker {
                 write!(f, "the quorum would lose its majority: only voters {voters:?} would remain")
             }
             Self::Away { node } => write!(f, "node {node} is down or already cleared to stop"),
-            // Without the time, so that the text of a refusal does not change by itself.
+            // The remaining time is omitted, so that the message stays the same between requests.
             Self::NewController { .. } => write!(
                 f,
                 "the active controller was elected recently and does not know yet which nodes are stopping"
@@ -150,61 +151,60 @@ impl fmt::Display for Blocker {
     }
 }
 
-/// Where the active controller is, answered with HTTP's code 421 by a controller that is not the active one.
+/// The response, with HTTP status 421, of a node that is not the active controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NotActive {
-    /// Its id, where it is known.
+    /// The ID of the active controller, if known.
     pub active_controller: Option<i32>,
 }
 
-/// Whether a node has what it should have.
+/// A node's progress in log recovery and replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CaughtUp {
-    /// Whether it has everything: its logs are open, the broker is unfenced, it is in sync in every partition
-    /// that has a leader, and what it coordinates is loaded. A node that is no broker has caught up when it
-    /// knows the active controller.
+    /// True once the broker's logs are open, it is unfenced, it is in the ISR of each of its partitions that
+    /// has a leader, and its coordinators are loaded. A controller-only node is caught up once it knows the
+    /// active controller.
     pub caught_up: bool,
-    /// How far its logs are recovered; absent where the node is no broker.
+    /// The progress of log recovery. Absent if the node is not a broker.
     pub logs: Option<Logs>,
-    /// For how many milliseconds all of them have been open; absent before that, and where the node is no
-    /// broker.
+    /// The milliseconds since all logs were opened. Absent before that, or if the node is not a broker.
     #[serde(default)]
     pub open_for_ms: Option<u64>,
-    /// Groups that are coordinated here are loaded.
+    /// Whether the coordinators on this node have loaded their state.
     pub coordinators_loaded: bool,
-    /// Partitions in which it should be in sync and is not, the first [`AT_MOST`].
+    /// The partitions whose ISR should include this node but does not, truncated to [`AT_MOST`].
     pub lagging: Vec<String>,
-    /// How many that are.
+    /// The total number of lagging partitions.
     pub lagging_count: usize,
 }
 
-/// The opening of a broker's logs.
+/// A broker's progress in opening its logs at startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Logs {
-    /// Logs that the metadata places here; 0 until that is known.
+    /// The number of logs assigned to this broker, or 0 until the metadata is known.
     pub found: usize,
-    /// Those of them that have been opened, or given up.
+    /// The number of those logs that were opened or failed to open.
     pub opened: usize,
 }
 
-/// Who a node is, and its state at the moment.
+/// A node's identity and current state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeState {
-    /// Its id.
+    /// The node ID.
     pub node: i32,
-    /// The cluster's.
+    /// The cluster ID.
     pub cluster_id: String,
-    /// `broker`, `controller`.
+    /// The process roles: `broker`, `controller` or both.
     pub roles: Vec<String>,
-    /// As `/readyz`.
+    /// The readiness that `/readyz` reports.
     pub ready: bool,
-    /// The broker in the newest committed metadata that the node has; absent where it is not registered.
+    /// The broker's registration in the node's latest committed metadata. Absent if it is not registered.
     pub broker: Option<BrokerState>,
-    /// The metadata quorum, as the node knows it.
+    /// The node's view of the metadata quorum.
     pub quorum: QuorumState,
 }
 
@@ -212,27 +212,27 @@ pub struct NodeState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BrokerState {
-    /// Its epoch.
+    /// The broker epoch.
     pub epoch: i64,
-    /// Clients are not sent to it.
+    /// Whether the broker is fenced, so that clients are not directed to it.
     pub fenced: bool,
-    /// It is shutting down.
+    /// Whether the broker is in controlled shutdown.
     pub in_controlled_shutdown: bool,
 }
 
-/// The addresses that a broker advertises to clients and other brokers, by listener name. An answer names
-/// every listener that is bound; one without an address is not advertised.
+/// The addresses that a broker advertises to clients and other brokers, by listener name. A response includes
+/// every bound listener, with `None` for those that are not advertised.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Addresses(pub BTreeMap<String, Option<Address>>);
 
-/// Where one listener is found.
+/// The advertised address of one listener.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Address {
-    /// Host name or address, that of IPv6 without brackets.
+    /// A host name or IP address. IPv6 addresses have no brackets.
     pub host: String,
-    /// From 1.
+    /// The port, which must not be 0.
     pub port: u16,
 }
 
@@ -243,16 +243,16 @@ impl fmt::Display for Address {
     }
 }
 
-/// The metadata quorum, as one node knows it.
+/// One node's view of the metadata quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QuorumState {
-    /// The leader's id.
+    /// The leader's ID, if known.
     pub leader: Option<i32>,
-    /// In this epoch.
+    /// The leader epoch.
     pub epoch: i32,
     /// This node is the active controller.
     pub is_active_here: bool,
-    /// Offset of the newest committed record that it has; -1 without any.
+    /// The offset of the latest committed record on this node, or -1 if there is none.
     pub metadata_offset: i64,
 }

@@ -60,6 +60,7 @@ impl RevocationList {
     fn add_line(&mut self, line: &str) -> Option<()> {
         let is_digest =
             |it: &str| it.len() == 64 && it.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'));
+
         match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["issuer", digest] if is_digest(digest) => drop(self.issuers.insert(digest.to_owned())),
             ["subject", before, expires, name] => {
@@ -103,6 +104,7 @@ mod tests {
         let other = "b".repeat(64);
         let text = format!("issuer {ca}\r\n\nsubject 100 900 CN=ada\nsubject 0 900 CN=bob b\n");
         let (list, invalid) = RevocationList::parse(&text);
+
         assert_eq!(invalid, None);
         assert!(list.revokes(&ca, "CN=ada", 99) && !list.revokes(&ca, "CN=ada", 100));
         assert!(!list.revokes(&other, "CN=ada", 99) && !list.revokes(&ca, "CN=ada,O=Shop", 99));

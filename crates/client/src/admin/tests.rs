@@ -1,4 +1,4 @@
-//! What counts as an identity, and how answers look on the wire.
+//! Identity validation, and the JSON format of responses.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn authority() -> Authority {
     CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-/// Certificate and key for the host `node`, to answer or to ask.
+/// Issues a certificate and key for the host `node`.
 fn issue(by: &Authority, usage: ExtendedKeyUsagePurpose) -> (String, String) {
     issue_for(by, vec![usage])
 }
@@ -49,13 +49,16 @@ fn a_certificate_holds_in_its_time_and_for_its_purpose_alone() {
     let other = authority();
     let made = issue(&ours, ExtendedKeyUsagePurpose::ServerAuth);
     let identity = read(&made, &ours.pem()).unwrap();
+
     assert!(identity.check(Purpose::Server, day(40)).is_ok());
     for (purpose, at) in [(Purpose::Client, day(40)), (Purpose::Both, day(40)), (Purpose::Server, day(100))] {
         assert!(identity.check(purpose, at).is_err(), "{purpose:?} {at:?}");
     }
+
     assert!(read(&made, &other.pem()).unwrap().check(Purpose::Server, day(40)).is_err());
     let both = other.pem() + &ours.pem();
     assert!(read(&made, &both).unwrap().check(Purpose::Server, day(40)).is_ok());
+
     let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let peer = read(&issue_for(&ours, usages), &ours.pem()).unwrap();
     for purpose in [Purpose::Server, Purpose::Client, Purpose::Both] {
@@ -68,10 +71,13 @@ fn what_is_missing_or_does_not_fit_is_no_identity() {
     let ours = authority();
     let made = issue(&ours, ExtendedKeyUsagePurpose::ServerAuth);
     let other = issue(&ours, ExtendedKeyUsagePurpose::ServerAuth);
+
     let mixed = (made.0.clone(), other.1);
     assert!(matches!(read(&mixed, &ours.pem()), Err(IdentityError::Key(_))));
+
     let empty = (String::new(), made.1.clone());
     assert!(matches!(read(&empty, &ours.pem()), Err(IdentityError::Unreadable { what: "certificate", .. })));
+
     let damaged = (made.0.clone(), made.1.replace("BEGIN", "BEGUN"));
     assert!(matches!(read(&damaged, &ours.pem()), Err(IdentityError::Unreadable { what: "key", .. })));
     assert!(matches!(read(&made, ""), Err(IdentityError::Unreadable { what: "CA certificates", .. })));
@@ -87,6 +93,7 @@ fn answers_look_like_this() {
         Blocker::BelowMinIsr { partition: "t-1".to_owned(), in_sync: vec![3], min_isr: 2 },
         Blocker::NewController { for_ms: 5 },
     ];
+
     for (answer, text) in [
         (
             granted,

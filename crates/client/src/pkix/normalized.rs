@@ -42,11 +42,13 @@ pub(super) fn leaf(certificate: &[u8], host: Option<&str>) -> Result<Certificate
             Some(extension) => der::first(der::split(extension.content)?.last()?.content)?.content,
             None => &[],
         };
+
         let names = der::encode(SEQUENCE, &[names, &der::encode(DNS_NAME, &[host.as_bytes()])]);
         let fields = [der::encode(OID, &[SUBJECT_ALT_NAME]), der::encode(OCTET_STRING, &[&names])].concat();
         let others = without(extensions, &[BASIC_CONSTRAINTS, SUBJECT_ALT_NAME]);
         Some([others, der::encode(SEQUENCE, &[&fields])].concat())
     };
+
     copy(certificate, rewrite).ok_or(PkixError::Malformed)
 }
 
@@ -60,6 +62,7 @@ pub(super) fn name(content: &[u8]) -> Option<Vec<u8>> {
         let words: Vec<_> = text.split(' ').filter(|word| !word.is_empty()).map(str::to_lowercase).collect();
         Some(der::encode(SEQUENCE, &[kind.encoded, &der::encode(UTF8_STRING, &[words.join(" ").as_bytes()])]))
     };
+
     let mut name = Vec::new();
     for part in der::split(content)? {
         let mut attributes: Vec<_> =
@@ -94,6 +97,7 @@ fn copy(
         Some(extensions) => der::split(der::first(extensions.content)?.content)?,
         None => Vec::new(),
     };
+
     let fields: [&[u8]; 8] = [
         &der::encode(EXPLICIT, &[&[INTEGER, 1, 2]]),
         &der::encode(INTEGER, &[signed.encoded]),

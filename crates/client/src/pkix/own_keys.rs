@@ -101,10 +101,12 @@ impl OwnKey {
         let parsed = rules::parse(leaf)?;
         rules::check_key(&parsed)?;
         let subject = rules::name(&parsed);
+
         let key = provider.key_provider.load_private_key(key);
         let key = key.map_err(|_| PkixError::UnsupportedKey(subject.clone()))?;
         let probe = CertifiedKey::new(vec![normalized::key_only(leaf)?], key);
         probe.keys_match().map_err(|_| PkixError::KeyMismatch(subject.clone()))?;
+
         let period = parsed.validity().not_before.timestamp()..=parsed.validity().not_after.timestamp();
         let is_valid = i64::try_from(now.as_secs()).is_ok_and(|now| period.contains(&now));
         let flaws = (rules::check_usage(&parsed, role).is_err(), !is_valid);
@@ -157,6 +159,7 @@ mod tests {
             let entry = PrivateKeyChain::new(alias.as_bytes().to_vec(), key, chain);
             store.add_entry(alias, KeyStoreEntry::PrivateKeyChain(entry));
         }
+
         let file = store.writer("secret").encryption_iterations(1).mac_iterations(1).write().unwrap();
         let provider = rustls::crypto::aws_lc_rs::default_provider();
         OwnKeys::new(read_keystore(&file, Some("secret"), None).unwrap(), role, &provider, UnixTime::now())
@@ -170,6 +173,7 @@ mod tests {
             ("c", ClientAuth, VALID),
             ("d", ServerAuth, VALID),
         ];
+
         for (count, role, alias) in
             [(4, PeerRole::Server, "d"), (4, PeerRole::Client, "c"), (1, PeerRole::Client, "a")]
         {
@@ -183,6 +187,7 @@ mod tests {
     fn a_client_presents_the_first_key_that_the_server_asks_for() {
         let keys = keys(&[("a", ClientAuth, VALID), ("b", ClientAuth, VALID)], PeerRole::Client).unwrap();
         assert!(keys.ambiguity().unwrap().contains(r#""a" with subject "CN=a" is preferred to ["b"]"#));
+
         let presented = |issuers: &[&str]| {
             let certificates: Vec<_> = issuers
                 .iter()
@@ -193,6 +198,7 @@ mod tests {
                 keys.resolve(&parsed.iter().map(|it| it.subject().as_raw()).collect::<Vec<_>>(), &[])?;
             crate::pkix::subject::of_name(rules::parse(&key.cert[0]).unwrap().subject().as_raw())
         };
+
         for issuers in [&[][..], &["b-ca", "a-ca"]] {
             assert_eq!(presented(issuers).as_deref(), Some("CN=a"));
         }

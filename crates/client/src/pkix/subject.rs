@@ -45,6 +45,7 @@ pub fn respelled(name: &str) -> Option<String> {
                 Some(letter) => value.push(letter),
             }
         };
+
         if KEYWORDS.iter().any(|(_, keyword)| *keyword == kind) {
             result += &format!("{kind}={}", if after.starts_with('#') { value } else { escaped(&value) });
         } else {
@@ -55,6 +56,7 @@ pub fn respelled(name: &str) -> Option<String> {
         result.extend(separator);
         rest = letters.as_str();
     }
+
     (result != name).then_some(result)
 }
 
@@ -66,6 +68,7 @@ pub(super) fn of_name(encoded: &[u8]) -> Option<String> {
     let part = |part: DerElement<'_>| {
         Some(der::split(part.content)?.into_iter().map(pair).collect::<Option<Vec<_>>>()?.join("+"))
     };
+
     // A certificate begins with the least specific part.
     let parts = der::split(der::first(encoded)?.content)?.into_iter().rev();
     Some(parts.map(part).collect::<Option<Vec<_>>>()?.join(","))
@@ -90,6 +93,7 @@ pub(super) fn text(tag: u8, content: &[u8]) -> Option<String> {
     const IA5: u8 = 0x16;
     const GENERAL: u8 = 0x1B;
     const BMP: u8 = 0x1E;
+
     match tag {
         UTF8 => Some(String::from_utf8_lossy(content).into_owned()),
         PRINTABLE | TELETEX | IA5 | GENERAL => Some(content.iter().copied().map(char::from).collect()),

@@ -34,6 +34,7 @@ impl Truststore {
             }
             store.entries.push(entry);
         }
+
         if store.entries.is_empty() { Err(PkixError::Malformed) } else { Ok(store) }
     }
 
@@ -54,6 +55,7 @@ impl Truststore {
     ) -> Result<(), rustls::Error> {
         let parsed = rules::parse(leaf)?;
         rules::check_key(&parsed)?;
+
         // As in the JDK, an entry is trusted whatever its validity period and its usages are.
         if !self.entries.contains(leaf) {
             let is_constrained = |der: &CertificateDer<'_>| {
@@ -63,12 +65,14 @@ impl Truststore {
             let uses_name =
                 matches!(host, Some(ServerName::DnsName(_))) || intermediates.iter().any(is_constrained);
             let copy = normalized::leaf(leaf, hostname::fallback(&parsed).filter(|_| uses_name).as_deref())?;
+
             if let Err(error) = self.find_path(&copy, intermediates, now) {
                 self.explain(leaf, intermediates)?;
                 return Err(certificate_error(error, rules::name(&parsed)).into());
             }
             rules::check_usage(&parsed, role)?;
         }
+
         Ok(host.map_or(Ok(()), |host| hostname::check(&parsed, host))?)
     }
 
@@ -91,6 +95,7 @@ impl Truststore {
     fn explain(&self, leaf: &[u8], intermediates: &[CertificateDer<'_>]) -> Result<(), PkixError> {
         let mut current = rules::parse(leaf)?;
         let mut others: Vec<_> = intermediates.iter().filter_map(|der| rules::parse(der).ok()).collect();
+
         while !rules::is_self_issued(&current) {
             rules::check_digest(&current)?;
             let name = current.issuer().as_raw();
@@ -100,6 +105,7 @@ impl Truststore {
                 (None, Some(index)) => others.swap_remove(index),
                 (None, None) => break,
             };
+
             rules::check_key(&issuer)?;
             if !rules::is_ca(&issuer) {
                 return Err(PkixError::NotCa(rules::name(&issuer)));

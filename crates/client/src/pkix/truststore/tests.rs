@@ -44,6 +44,7 @@ fn no_signed_byte_can_change_even_beside_the_original() {
     let ca = make("ca", CA, None);
     let client = make("admin", CA, Some(&ca));
     assert_eq!(verify(&ca, &[client.der()]), Ok(()));
+
     // 0x20 changes the case of a letter, which the copies ignore. The first byte is a tag that is not signed.
     for (index, bit) in (1..client.der().len()).flat_map(|index| [(index, 0x01), (index, 0x20)]) {
         let mut changed = client.der().to_vec();
@@ -70,15 +71,18 @@ fn a_refusal_is_explained_in_words() {
         change(&mut params);
         verify(&ca, &[params.signed_by(&KeyPair::generate().unwrap(), &ca).unwrap().der()]).unwrap_err()
     };
+
     let critical = refusal(|params| {
         params.custom_extensions = vec![rcgen::CustomExtension::from_oid_content(&[1, 2, 3, 4], vec![5, 0])];
         params.custom_extensions[0].set_criticality(true);
     });
+
     // From ecdsa-with-SHA256 to an unassigned identifier.
     let mut unsupported = make("client", IsCa::NoCa, Some(&ca)).der().to_vec();
     while let Some(at) = unsupported.windows(5).position(|it| it == [0xCE, 0x3D, 4, 3, 2]) {
         unsupported[at + 4] = 9;
     }
+
     for (text, words) in [
         (critical, "unsupported critical extension"),
         (refusal(|params| params.not_after = rcgen::date_time_ymd(1974, 1, 1)), "expired before"),

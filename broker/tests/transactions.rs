@@ -32,7 +32,7 @@ async fn until<R: Request>(
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 
-    panic!("no such answer to {:?}", R::KEY);
+    panic!("no matching response to {:?}", R::KEY);
 }
 
 /// Whether a request has succeeded. Panics at an error that clients do not retry.
@@ -60,10 +60,11 @@ async fn init(client: &mut Client, transaction_timeout_ms: i32) -> (ErrorCode, i
         transaction_timeout_ms,
         ..Default::default()
     };
-    let passing =
+    let retriable =
         [ErrorCode::CoordinatorLoadInProgress, ErrorCode::NotCoordinator, ErrorCode::ConcurrentTransactions];
     let response =
-        until(client, &request, 5, |it| passing.iter().all(|code| code.code() != it.error_code)).await;
+        until(client, &request, 5, |reply| retriable.iter().all(|code| code.code() != reply.error_code))
+            .await;
     (ErrorCode::try_from(response.error_code).unwrap(), response.producer_id, response.producer_epoch)
 }
 
@@ -75,7 +76,7 @@ async fn write(client: &mut Client, producer_id: i64, producer_epoch: i16, offse
         transactional_id: Some("tx".into()),
         ..produce_request("t", 0, records.build(), -1)
     };
-    until(client, &produce, 12, |it| has_succeeded(only_partition(it.clone()).error_code)).await;
+    until(client, &produce, 12, |response| has_succeeded(only_partition(response.clone()).error_code)).await;
 
     let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
     let topics = vec![TxnOffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
@@ -89,7 +90,7 @@ async fn write(client: &mut Client, producer_id: i64, producer_epoch: i16, offse
         topics,
         ..Default::default()
     };
-    until(client, &commit, 5, |it| has_succeeded(it.topics[0].partitions[0].error_code)).await;
+    until(client, &commit, 5, |response| has_succeeded(response.topics[0].partitions[0].error_code)).await;
 }
 
 /// Waits until the last stable offset is `end`. Returns the first offsets of the aborted transactions, and
@@ -97,7 +98,8 @@ async fn write(client: &mut Client, producer_id: i64, producer_epoch: i16, offse
 async fn seen(client: &mut Client, end: i64) -> (Vec<i64>, i64) {
     let fetch = FetchRequest { isolation_level: 1, ..fetch_request("t", 0, 0) };
     let fetched =
-        until(client, &fetch, 12, |it| it.responses[0].partitions[0].last_stable_offset == end).await;
+        until(client, &fetch, 12, |response| response.responses[0].partitions[0].last_stable_offset == end)
+            .await;
     let aborted = fetched.responses[0].partitions[0].aborted_transactions.iter().flatten();
 
     let topic =
@@ -108,16 +110,16 @@ async fn seen(client: &mut Client, end: i64) -> (Vec<i64>, i64) {
         require_stable: true,
         ..Default::default()
     };
-    let offsets = until(client, &offsets, 7, |it| {
-        has_succeeded(it.error_code) && has_succeeded(it.topics[0].partitions[0].error_code)
+    let offsets = until(client, &offsets, 7, |response| {
+        has_succeeded(response.error_code) && has_succeeded(response.topics[0].partitions[0].error_code)
     })
     .await;
 
-    (aborted.map(|it| it.first_offset).collect(), offsets.topics[0].partitions[0].committed_offset)
+    (aborted.map(|txn| txn.first_offset).collect(), offsets.topics[0].partitions[0].committed_offset)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_and_offsets_count_together_or_not_at_all() {
+async fn records_and_offsets_are_committed_atomically() {
     let node = TestNode::start_with(&FEW).await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -147,7 +149,7 @@ async fn records_and_offsets_count_together_or_not_at_all() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_time_out_is_bounded_as_configured() {
+async fn the_transaction_timeout_is_limited() {
     let node = TestNode::start_with(&[FEW[0], FEW[1], ("transaction.max.timeout.ms", "5000")]).await;
     let mut client = node.client().await;
 

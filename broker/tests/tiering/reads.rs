@@ -56,7 +56,7 @@ async fn a_download_outlives_the_fetch_that_timed_out() {
     until("the download ends", || storage(&node.node).pending_reads() == 0).await;
     store.hold(Operation::Read);
     assert_eq!(values(&client.fetch("t", 0, 0).await), expected(0..1));
-    assert_eq!([".rsm-manifest", ".log"].map(|it| store.requests(Operation::Read, it)), [1, 1]);
+    assert_eq!([".rsm-manifest", ".log"].map(|suffix| store.requests(Operation::Read, suffix)), [1, 1]);
     node.stop().await;
 }
 
@@ -77,13 +77,14 @@ async fn fifty_remote_partitions_and_a_local_one_progress_within_max_bytes() {
     let mut unread: Vec<_> = (0..=50).collect();
     let mut rounds = 0;
     while !unread.is_empty() {
-        let request = FetchRequest { max_bytes: 5000, ..fetch_many(unread.iter().map(|it| ("t", *it, 0))) };
+        let request =
+            FetchRequest { max_bytes: 5000, ..fetch_many(unread.iter().map(|index| ("t", *index, 0))) };
         let rows = client.fetch_rows(&request).await;
-        let bytes: usize = rows.iter().flat_map(|it| &it.records).map(Records::len).sum();
+        let bytes: usize = rows.iter().flat_map(|row| &row.records).map(Records::len).sum();
         assert!((1..=5000).contains(&bytes), "{bytes} bytes");
-        for row in rows.iter().filter(|it| it.error_code != 0 || !values(it).is_empty()) {
+        for row in rows.iter().filter(|row| row.error_code != 0 || !values(row).is_empty()) {
             assert_eq!((row.error_code, values(row)), (0, expected(0..1)));
-            unread.retain(|it| *it != row.partition_index);
+            unread.retain(|index| *index != row.partition_index);
         }
 
         rounds += 1;
@@ -162,7 +163,7 @@ async fn a_share_group_reads_remote_records() {
         let acquired: Vec<_> = row
             .acquired_records
             .iter()
-            .map(|it| (it.first_offset, it.last_offset, it.delivery_count))
+            .map(|range| (range.first_offset, range.last_offset, range.delivery_count))
             .collect();
         assert_eq!((row.error_code, acquired), (0, vec![(offset, offset, 1)]));
         let data = PartitionData { records: row.records, ..Default::default() };
@@ -191,8 +192,12 @@ async fn assert_aborted_in_both_tiers(client: &mut Client) {
         client.append("t", 0, appended).await;
         client.until_offset("t", 0, EARLIEST_LOCAL, local_start).await;
         let row = client.next_records(&FetchRequest { isolation_level: 1, ..fetch_request("t", 0, 0) }).await;
-        let aborted: Vec<_> =
-            row.aborted_transactions.iter().flatten().map(|it| (it.producer_id, it.first_offset)).collect();
+        let aborted: Vec<_> = row
+            .aborted_transactions
+            .iter()
+            .flatten()
+            .map(|txn| (txn.producer_id, txn.first_offset))
+            .collect();
         assert_eq!((aborted, values(&row)), (vec![(7, 0)], expected(0..1)), "local start {local_start}");
     }
 }

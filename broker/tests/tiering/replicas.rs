@@ -18,9 +18,9 @@ pub(super) async fn reassign(pair: &Pair, topic: &str, replicas: &[i32]) {
     assert_eq!(pair.client().await.call(&request, 0).await.responses[0].partitions[0].error_code, 0);
 
     let is_done = || {
-        image()
-            .partition(topic, 0)
-            .is_some_and(|it| it.replicas[..] == *replicas && it.isr.len() == replicas.len())
+        image().partition(topic, 0).is_some_and(|partition| {
+            partition.replicas[..] == *replicas && partition.isr.len() == replicas.len()
+        })
     };
     until("the reassignment ends", is_done).await;
 }
@@ -31,13 +31,14 @@ pub(super) fn local_start(node: &Node) -> i64 {
 
 /// Creates `t` on these nodes, and waits until all have applied its configs. Returns a client of the leader.
 pub(super) async fn create_tiered(nodes: &[&Node], configs: &[(&str, &str)]) -> Client {
-    let ids: Vec<_> = nodes.iter().map(|it| it.broker().partitions.context().node_id).collect();
+    let ids: Vec<_> = nodes.iter().map(|node| node.broker().partitions.context().node_id).collect();
     let mut client = connect(nodes[0]).await;
     client.create_on("t", &ids).await;
     set(&mut client, TOPIC, "t", configs).await;
 
-    let is_tiered =
-        |node: &&Node| node.broker().partitions.find("t", 0).is_some_and(|it| it.is_tiered() == Some(true));
+    let is_tiered = |node: &&Node| {
+        node.broker().partitions.find("t", 0).is_some_and(|partition| partition.is_tiered() == Some(true))
+    };
     until("all replicas are tiered", || nodes.iter().all(is_tiered)).await;
     client.until_offset("t", 0, EARLIEST, 0).await;
     client
@@ -126,7 +127,7 @@ async fn a_topic_deleted_without_a_leader_loses_its_objects_but_a_recreated_one_
     let mut client = connect(&pair.controller).await;
     client.delete_topic("t").await;
     fill(&pair.controller).await;
-    until("the old objects are deleted", || !old.iter().any(|it| it.exists())).await;
+    until("the old objects are deleted", || !old.iter().any(|object| object.exists())).await;
     let_tasks_run().await;
     assert_eq!(store.objects("t").len(), 6);
     client.assert_reads(0..3).await;

@@ -49,11 +49,12 @@ impl Directory {
     /// The objects of all topics that have had this name, sorted.
     pub fn objects(&self, topic: &str) -> Vec<PathBuf> {
         let mut topics = files_in(Path::new(&self.root), "");
-        topics.retain(|it| it.file_name().unwrap().to_str().unwrap().starts_with(&format!("{topic}-")));
+        topics.retain(|path| path.file_name().unwrap().to_str().unwrap().starts_with(&format!("{topic}-")));
         // A broker can remove a directory at any time.
-        let children = |dir: PathBuf| dir.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+        let children =
+            |dir: PathBuf| dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
         let mut all: Vec<_> =
-            topics.into_iter().flat_map(children).flat_map(children).filter(|it| it.is_file()).collect();
+            topics.into_iter().flat_map(children).flat_map(children).filter(|path| path.is_file()).collect();
         all.sort();
         all
     }
@@ -141,7 +142,7 @@ impl S3Mock {
 
     /// How many requests have arrived for keys with this suffix.
     pub fn requests(&self, operation: Operation, suffix: &str) -> usize {
-        self.requests.lock().iter().filter(|(it, key)| *it == operation && key.ends_with(suffix)).count()
+        self.requests.lock().iter().filter(|(kind, key)| *kind == operation && key.ends_with(suffix)).count()
     }
 
     pub fn segment_objects(&self) -> usize {
@@ -182,7 +183,7 @@ impl S3Mock {
         let Some(range) = headers.get("range") else { return data.into_response() };
 
         let (first, last) = range.to_str().unwrap().trim_start_matches("bytes=").split_once('-').unwrap();
-        let [first, last] = [first, last].map(|it| it.parse::<usize>().unwrap().min(data.len() - 1));
+        let [first, last] = [first, last].map(|bound| bound.parse::<usize>().unwrap().min(data.len() - 1));
         let range = [("content-range", format!("bytes {first}-{last}/{}", data.len()))];
         *self.downloaded_bytes.lock() += last + 1 - first;
         (StatusCode::PARTIAL_CONTENT, range, data.slice(first..=last)).into_response()
@@ -204,7 +205,8 @@ impl S3Mock {
     }
 
     async fn delete(&self, body: &str) -> Response {
-        let keys: Vec<_> = body.split("<Key>").skip(1).map(|it| it.split('<').next().unwrap()).collect();
+        let keys: Vec<_> =
+            body.split("<Key>").skip(1).map(|element| element.split('<').next().unwrap()).collect();
         self.admit(Operation::Delete, keys[0]).await;
         if let Some(response) = self.rejection(Operation::Delete, keys[0]) {
             return response;

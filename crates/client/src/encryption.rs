@@ -32,11 +32,11 @@ impl Encryption {
     /// plaintext if the node does not support TLS or rejects our certificate.
     pub fn new(
         settings: impl Fn() -> Option<Arc<ClientConfig>> + Send + Sync + 'static,
-        is_needed: bool,
+        is_required: bool,
     ) -> Self {
         Self {
             settings: Arc::new(settings),
-            is_needed: Arc::new(is_needed.into()),
+            is_needed: Arc::new(is_required.into()),
             is_strict: false,
             replaces_login: false,
         }
@@ -56,15 +56,15 @@ impl Encryption {
 
     /// Whether plaintext may be tried after TLS has failed with `error`.
     pub(crate) fn may_fall_back(&self, error: &io::Error) -> bool {
-        let tls = error.get_ref().and_then(|it| it.downcast_ref());
+        let tls = error.get_ref().and_then(|inner| inner.downcast_ref());
         let is_rejected =
             matches!(tls, Some(rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_)));
         !(self.is_needed() || (self.is_strict && is_rejected))
     }
 
     /// Sets whether future connections require TLS. This affects all clones.
-    pub fn set_needed(&self, is_needed: bool) {
-        self.is_needed.store(is_needed, Ordering::Relaxed);
+    pub fn set_needed(&self, is_required: bool) {
+        self.is_needed.store(is_required, Ordering::Relaxed);
     }
 
     /// Whether TLS is required or a certificate is available.
@@ -97,13 +97,13 @@ impl Encryption {
 
 /// Formats an I/O error, with readable text for the certificate errors that rustls prints as debug output.
 pub fn describe_io_error(error: &io::Error) -> String {
-    let problem = match error.get_ref().and_then(|it| it.downcast_ref()) {
+    let problem = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::Other(other)) => return other.to_string(),
         Some(rustls::Error::InvalidCertificate(problem)) => problem,
         _ => return error.to_string(),
     };
 
-    let words = match problem {
+    let reason = match problem {
         CertificateError::UnknownIssuer => "it is not signed by a trusted CA (UnknownIssuer)".to_owned(),
         CertificateError::BadSignature => "a signature does not match its key (BadSignature)".to_owned(),
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
@@ -113,7 +113,7 @@ pub fn describe_io_error(error: &io::Error) -> String {
         CertificateError::Other(other) => other.to_string(),
         problem => problem.to_string(),
     };
-    format!("invalid peer certificate: {words}")
+    format!("invalid peer certificate: {reason}")
 }
 
 impl fmt::Debug for Encryption {

@@ -122,14 +122,14 @@ async fn connect(address: &str, options: &Options) -> Result<Box<dyn Stream>, Ca
 async fn in_time<T>(
     address: &str,
     options: &Options,
-    step: impl Future<Output = io::Result<T>>,
+    operation: impl Future<Output = io::Result<T>>,
 ) -> Result<T, CallError> {
-    outcome(address, timeout(options.deadline, step).await.ok())
+    outcome(address, timeout(options.deadline, operation).await.ok())
 }
 
 /// A `result` of `None` means that the operation timed out.
-fn outcome<T>(address: &str, step: Option<io::Result<T>>) -> Result<T, CallError> {
-    let done = step.ok_or_else(|| CallError::Deadline(address.to_owned()))?;
+fn outcome<T>(address: &str, result: Option<io::Result<T>>) -> Result<T, CallError> {
+    let done = result.ok_or_else(|| CallError::Deadline(address.to_owned()))?;
     done.map_err(|source| CallError::Io { address: address.to_owned(), source })
 }
 
@@ -194,13 +194,13 @@ impl Connection {
             is_encrypted: false,
         };
 
-        let offered = connection.send_at(&ApiVersionsRequest::default(), 0).await?;
-        if offered.error_code != 0 {
-            let code = ErrorCode::try_from(offered.error_code);
+        let response = connection.send_at(&ApiVersionsRequest::default(), 0).await?;
+        if response.error_code != 0 {
+            let code = ErrorCode::try_from(response.error_code);
             return Err(CallError::Versions(code.unwrap_or(ErrorCode::UnknownServerError)));
         }
 
-        let ranges = offered.api_keys.iter().map(|k| (k.api_key, (k.min_version, k.max_version)));
+        let ranges = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
         connection.versions = Arc::new(ranges.collect());
 
         connection.log_in().await?;
@@ -219,8 +219,8 @@ impl Connection {
 
     /// Caps the version used for `api` at `highest`.
     pub fn limit_version(&mut self, api: ApiKey, highest: i16) {
-        if let Some((_, served)) = Arc::make_mut(&mut self.versions).get_mut(&api.code()) {
-            *served = highest.min(*served);
+        if let Some((_, max_version)) = Arc::make_mut(&mut self.versions).get_mut(&api.code()) {
+            *max_version = highest.min(*max_version);
         }
     }
 
@@ -231,8 +231,8 @@ impl Connection {
 
     /// The highest version of a request that both sides support.
     fn common_version<R: Request>(&self) -> Result<i16, CallError> {
-        let served = self.versions.get(&R::KEY.code());
-        let common = served.and_then(|(lowest, highest)| {
+        let supported = self.versions.get(&R::KEY.code());
+        let common = supported.and_then(|(lowest, highest)| {
             let version = *highest.min(R::VERSIONS.end());
             (version >= *lowest && version >= *R::VERSIONS.start()).then_some(version)
         });

@@ -16,9 +16,9 @@ impl Connection {
         let Some(login) = self.options.security.login.clone() else { return Ok(()) };
 
         let request = SaslHandshakeRequest { mechanism: Str::from(login.mechanism.name()) };
-        let chosen = self.send_at(&request, self.common_version::<SaslHandshakeRequest>()?).await?;
-        if chosen.error_code != 0 {
-            let offered = chosen.mechanisms.join(", ");
+        let handshake = self.send_at(&request, self.common_version::<SaslHandshakeRequest>()?).await?;
+        if handshake.error_code != 0 {
+            let offered = handshake.mechanisms.join(", ");
             return Err(CallError::Denied(format!(
                 "the listener offers the SASL mechanisms {offered}, not {}: use one of those, or enable \
                  it on the listener",
@@ -26,7 +26,7 @@ impl Connection {
             )));
         }
 
-        let last = if login.mechanism == Mechanism::Plain {
+        let final_response = if login.mechanism == Mechanism::Plain {
             self.prove(login.plain()).await?
         } else {
             let scram = Scram::begin(&login).ok_or(CallError::Protocol(
@@ -34,22 +34,22 @@ impl Connection {
                  client's machine",
             ))?;
             let challenge = self.prove(scram.first()).await?;
-            let answer = scram.answer(&challenge.auth_bytes);
-            let (proof, expected) = answer.ok_or(CallError::Protocol(
+            let client_final = scram.answer(&challenge.auth_bytes);
+            let (proof, expected) = client_final.ok_or(CallError::Protocol(
                 "the node sent no valid SCRAM challenge: check the port and the SASL mechanism",
             ))?;
 
-            let last = self.prove(proof).await?;
-            if !is_proven(&last.auth_bytes, &expected) {
+            let final_response = self.prove(proof).await?;
+            if !is_proven(&final_response.auth_bytes, &expected) {
                 return Err(CallError::Protocol(
                     "the node's SCRAM signature is invalid: \
                      it could not prove that it has this user's credential",
                 ));
             }
-            last
+            final_response
         };
 
-        let lifetime = u64::try_from(last.session_lifetime_ms).ok().filter(|ms| *ms > 0);
+        let lifetime = u64::try_from(final_response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
         // Reauthenticate at 90% of the session lifetime, so that the exchange completes before it expires.
         self.renewed_at = lifetime.map(|ms| Instant::now() + Duration::from_millis(ms / 10 * 9));
         Ok(())
@@ -57,14 +57,14 @@ impl Connection {
 
     async fn prove(&mut self, message: Vec<u8>) -> Result<SaslAuthenticateResponse, CallError> {
         let request = SaslAuthenticateRequest { auth_bytes: message.into(), ..Default::default() };
-        let answer = self.send_at(&request, self.common_version::<SaslAuthenticateRequest>()?).await?;
-        if answer.error_code == 0 {
-            return Ok(answer);
+        let response = self.send_at(&request, self.common_version::<SaslAuthenticateRequest>()?).await?;
+        if response.error_code == 0 {
+            return Ok(response);
         }
 
-        let reason = answer
+        let reason = response
             .error_message
-            .map_or_else(|| "invalid username or password".to_owned(), |it| it.to_string());
+            .map_or_else(|| "invalid username or password".to_owned(), |text| text.to_string());
         Err(CallError::Denied(reason))
     }
 

@@ -56,10 +56,10 @@ impl Connection {
 
     /// Writes `body`, which must be the most recently encoded request.
     pub(super) async fn write<R>(&mut self, body: Bytes, version: i16) -> Result<Sent<R>, CallError> {
-        let due = Instant::now() + self.options.deadline;
-        let written = timeout_at(due, self.write_frame(&body)).await;
+        let deadline = Instant::now() + self.options.deadline;
+        let written = timeout_at(deadline, self.write_frame(&body)).await;
         crate::outcome(&self.address, written.ok())?;
-        Ok(Sent { correlation_id: self.correlation_id, version, due, request: PhantomData })
+        Ok(Sent { correlation_id: self.correlation_id, version, due: deadline, request: PhantomData })
     }
 
     async fn write_frame(&mut self, body: &Bytes) -> io::Result<()> {

@@ -202,16 +202,16 @@ impl AdminClient {
         path: &str,
         body: Vec<u8>,
     ) -> Result<T, AdminError> {
-        let answer = self.in_time(self.exchange(method, path, body)).await?;
-        serde_json::from_slice(&answer).map_err(|error| AdminError::Protocol(error.to_string()))
+        let response = self.in_time(self.exchange(method, path, body)).await?;
+        serde_json::from_slice(&response).map_err(|error| AdminError::Protocol(error.to_string()))
     }
 
     async fn in_time<T>(
         &self,
         exchange: impl Future<Output = Result<T, AdminError>>,
     ) -> Result<T, AdminError> {
-        let late = |_| AdminError::Deadline(self.address.clone());
-        tokio::time::timeout(self.deadline, exchange).await.map_err(late)?
+        let timed_out = |_| AdminError::Deadline(self.address.clone());
+        tokio::time::timeout(self.deadline, exchange).await.map_err(timed_out)?
     }
 
     async fn connect(&self) -> io::Result<Box<dyn Stream>> {
@@ -237,9 +237,9 @@ impl AdminClient {
     }
 
     async fn exchange(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Bytes, AdminError> {
-        let told = |error: hyper::Error| self.io(io::Error::other(error));
+        let http_error = |error: hyper::Error| self.io(io::Error::other(error));
         let stream = self.connect().await.map_err(|error| self.io(error))?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(told)?;
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(http_error)?;
 
         let request = Request::builder()
             .method(method)
@@ -249,8 +249,8 @@ impl AdminClient {
             .body(Full::new(Bytes::from(body)))
             .map_err(|error| AdminError::Protocol(error.to_string()))?;
 
-        let answer = async {
-            let response = sender.send_request(request).await.map_err(told)?;
+        let reply = async {
+            let response = sender.send_request(request).await.map_err(http_error)?;
             let status = response.status();
             let body = Limited::new(response.into_body(), LONGEST_ANSWER).collect().await;
             let body = body.map_err(|error| AdminError::Protocol(error.to_string()))?.to_bytes();
@@ -259,20 +259,20 @@ impl AdminClient {
             judge(status, body)
         };
 
-        let (answer, ended) = tokio::join!(answer, connection);
-        match (answer, ended) {
+        let (reply, closed) = tokio::join!(reply, connection);
+        match (reply, closed) {
             // The connection's error has the cause, while the request's only reports that the connection
             // closed.
-            (Err(AdminError::Io { .. }), Err(error)) => Err(told(error)),
-            (answer, _) => answer,
+            (Err(AdminError::Io { .. }), Err(error)) => Err(http_error(error)),
+            (reply, _) => reply,
         }
     }
 
     fn io(&self, source: io::Error) -> AdminError {
         // hyper's message says only that the connection failed. The cause is further down in the chain.
         let mut cause: &dyn std::error::Error = &source;
-        while let Some(below) = cause.source() {
-            cause = below;
+        while let Some(inner) = cause.source() {
+            cause = inner;
         }
 
         let source = io::Error::new(source.kind(), cause.to_string());
@@ -286,9 +286,9 @@ fn judge(status: StatusCode, body: Bytes) -> Result<Bytes, AdminError> {
     }
 
     if status == StatusCode::MISDIRECTED_REQUEST
-        && let Ok(elsewhere) = serde_json::from_slice(&body)
+        && let Ok(not_active) = serde_json::from_slice(&body)
     {
-        return Err(AdminError::NotActive(elsewhere));
+        return Err(AdminError::NotActive(not_active));
     }
 
     let text = String::from_utf8_lossy(&body).chars().take(300).collect();

@@ -70,19 +70,19 @@ impl Identity {
     ///
     /// # Errors
     /// An input is empty or malformed, or the key does not match the certificate.
-    pub fn read(certificate: &[u8], key: &[u8], authorities: &[u8]) -> Result<Self, IdentityError> {
+    pub fn read(certificate: &[u8], key: &[u8], ca_certificates: &[u8]) -> Result<Self, IdentityError> {
         let chain = certificates("certificate", certificate)?;
         let key = PrivateKeyDer::from_pem_slice(key)
             .map_err(|error| IdentityError::Unreadable { what: "key", reason: error.to_string() })?;
-        let authorities = certificates("CA certificates", authorities)?;
+        let ca_certificates = certificates("CA certificates", ca_certificates)?;
 
         let mut roots = RootCertStore::empty();
-        for authority in &authorities {
-            roots.add(authority.clone()).map_err(|error| IdentityError::Authorities(error.to_string()))?;
+        for ca in &ca_certificates {
+            roots.add(ca.clone()).map_err(|error| IdentityError::Authorities(error.to_string()))?;
         }
 
         let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(IdentityError::Key)?;
-        Ok(Self { certified: Arc::new(certified), roots: Arc::new(roots), authorities })
+        Ok(Self { certified: Arc::new(certified), roots: Arc::new(roots), authorities: ca_certificates })
     }
 
     /// Verifies that the certificate is signed by a trusted CA, and valid for `purpose` at `now`.
@@ -100,12 +100,12 @@ impl Identity {
 
     fn verify(&self, usage: KeyUsage, now: UnixTime) -> Result<(), webpki::Error> {
         let anchors: Vec<TrustAnchor<'_>> =
-            self.authorities.iter().filter_map(|it| anchor_from_trusted_cert(it).ok()).collect();
-        let (first, between) = self.certified.cert.split_first().ok_or(webpki::Error::BadDer)?;
-        let certificate = EndEntityCert::try_from(first)?;
+            self.authorities.iter().filter_map(|ca| anchor_from_trusted_cert(ca).ok()).collect();
+        let (leaf, intermediates) = self.certified.cert.split_first().ok_or(webpki::Error::BadDer)?;
+        let certificate = EndEntityCert::try_from(leaf)?;
 
         let algorithms = provider().signature_verification_algorithms.all;
-        certificate.verify_for_usage(algorithms, &anchors, between, now, usage, None, None).map(drop)
+        certificate.verify_for_usage(algorithms, &anchors, intermediates, now, usage, None, None).map(drop)
     }
 
     /// The TLS config of an admin port, which requires a client certificate from a trusted CA.
@@ -116,10 +116,10 @@ impl Identity {
     /// # Errors
     /// TLS cannot be set up with the CA certificates.
     pub fn server(&self, now: UnixTime) -> Result<ServerConfig, IdentityError> {
-        let believed = self.believed()?;
+        let verifier = self.believed()?;
         self.serving(match self.verify(KeyUsage::required(&CLIENT_AUTH), now) {
-            Ok(()) => Arc::new(OperatorAlone(believed)),
-            Err(_) => believed,
+            Ok(()) => Arc::new(OperatorAlone(verifier)),
+            Err(_) => verifier,
         })
     }
 
@@ -133,8 +133,8 @@ impl Identity {
         let config = ServerConfig::builder_with_details(provider(), Arc::new(WallClock))
             .with_protocol_versions(&[&TLS13]);
         let config = config.map_err(|error| IdentityError::Authorities(error.to_string()))?;
-        let own = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&self.certified)));
-        Ok(config.with_client_cert_verifier(verifier).with_cert_resolver(own))
+        let resolver = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&self.certified)));
+        Ok(config.with_client_cert_verifier(verifier).with_cert_resolver(resolver))
     }
 
     /// The TLS config of an inter-node listener, which requires a client certificate from a trusted CA.
@@ -153,8 +153,8 @@ impl Identity {
         let config = ClientConfig::builder_with_details(provider(), Arc::new(WallClock))
             .with_protocol_versions(&[&TLS13]);
         let config = config.map_err(|error| IdentityError::Authorities(error.to_string()))?;
-        let own = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&self.certified)));
-        Ok(config.with_root_certificates(Arc::clone(&self.roots)).with_client_cert_resolver(own))
+        let resolver = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&self.certified)));
+        Ok(config.with_root_certificates(Arc::clone(&self.roots)).with_client_cert_resolver(resolver))
     }
 }
 
@@ -219,7 +219,7 @@ fn provider() -> Arc<CryptoProvider> {
 
 fn certificates(what: &'static str, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
     let unreadable = |reason: String| IdentityError::Unreadable { what, reason };
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
-    let all = all.map_err(|error| unreadable(error.to_string()))?;
-    if all.is_empty() { Err(unreadable("no certificate found".to_owned())) } else { Ok(all) }
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();
+    let parsed = parsed.map_err(|error| unreadable(error.to_string()))?;
+    if parsed.is_empty() { Err(unreadable("no certificate found".to_owned())) } else { Ok(parsed) }
 }

@@ -58,8 +58,9 @@ impl RevocationList {
     }
 
     fn add_line(&mut self, line: &str) -> Option<()> {
-        let is_digest =
-            |it: &str| it.len() == 64 && it.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'));
+        let is_digest = |text: &str| {
+            text.len() == 64 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+        };
 
         match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["issuer", digest] if is_digest(digest) => drop(self.issuers.insert(digest.to_owned())),
@@ -75,7 +76,7 @@ impl RevocationList {
 
     /// The earliest `notBefore` of a certificate of `subject` that is not revoked; `None` if none is revoked.
     pub fn valid_from(&self, subject: &str) -> Option<i64> {
-        self.subjects.get(subject).map(|it| it.issued_before).filter(|it| *it > 0)
+        self.subjects.get(subject).map(|revocation| revocation.issued_before).filter(|cutoff| *cutoff > 0)
     }
 
     /// Whether a certificate is revoked. `issuer` is as in [`Self::issuers`].
@@ -90,7 +91,9 @@ impl fmt::Display for RevocationList {
         writeln!(f, "# Revoked client certificates")?;
         self.issuers.iter().try_for_each(|issuer| writeln!(f, "issuer {issuer}"))?;
         let mut subjects = self.subjects.iter();
-        subjects.try_for_each(|(name, it)| writeln!(f, "subject {} {} {name}", it.issued_before, it.expires))
+        subjects.try_for_each(|(name, entry)| {
+            writeln!(f, "subject {} {} {name}", entry.issued_before, entry.expires)
+        })
     }
 }
 

@@ -21,17 +21,17 @@ fn authority() -> Authority {
 }
 
 /// Issues a certificate and key for the host `node`.
-fn issue(by: &Authority, usage: ExtendedKeyUsagePurpose) -> (String, String) {
-    issue_for(by, vec![usage])
+fn issue(ca: &Authority, usage: ExtendedKeyUsagePurpose) -> (String, String) {
+    issue_for(ca, vec![usage])
 }
 
-fn issue_for(by: &Authority, usages: Vec<ExtendedKeyUsagePurpose>) -> (String, String) {
+fn issue_for(ca: &Authority, usages: Vec<ExtendedKeyUsagePurpose>) -> (String, String) {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec!["node".to_owned()]).unwrap();
     params.extended_key_usages = usages;
     params.not_before = rcgen::date_time_ymd(2026, 1, 1);
     params.not_after = rcgen::date_time_ymd(2026, 4, 1);
-    (params.signed_by(&key, by).unwrap().pem(), key.serialize_pem())
+    (params.signed_by(&key, ca).unwrap().pem(), key.serialize_pem())
 }
 
 /// Days after the beginning of 2026.
@@ -39,52 +39,52 @@ fn day(days: u64) -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_secs((20_454 + days) * 86_400))
 }
 
-fn read((certificate, key): &(String, String), authorities: &str) -> Result<Identity, IdentityError> {
-    Identity::read(certificate.as_bytes(), key.as_bytes(), authorities.as_bytes())
+fn read((certificate, key): &(String, String), ca_bundle: &str) -> Result<Identity, IdentityError> {
+    Identity::read(certificate.as_bytes(), key.as_bytes(), ca_bundle.as_bytes())
 }
 
 #[test]
-fn a_certificate_holds_in_its_time_and_for_its_purpose_alone() {
-    let ours = authority();
-    let other = authority();
-    let made = issue(&ours, ExtendedKeyUsagePurpose::ServerAuth);
-    let identity = read(&made, &ours.pem()).unwrap();
+fn a_certificate_is_valid_only_for_its_period_purpose_and_ca() {
+    let ca = authority();
+    let other_ca = authority();
+    let issued = issue(&ca, ExtendedKeyUsagePurpose::ServerAuth);
+    let identity = read(&issued, &ca.pem()).unwrap();
 
     assert!(identity.check(Purpose::Server, day(40)).is_ok());
     for (purpose, at) in [(Purpose::Client, day(40)), (Purpose::Both, day(40)), (Purpose::Server, day(100))] {
         assert!(identity.check(purpose, at).is_err(), "{purpose:?} {at:?}");
     }
 
-    assert!(read(&made, &other.pem()).unwrap().check(Purpose::Server, day(40)).is_err());
-    let both = other.pem() + &ours.pem();
-    assert!(read(&made, &both).unwrap().check(Purpose::Server, day(40)).is_ok());
+    assert!(read(&issued, &other_ca.pem()).unwrap().check(Purpose::Server, day(40)).is_err());
+    let both = other_ca.pem() + &ca.pem();
+    assert!(read(&issued, &both).unwrap().check(Purpose::Server, day(40)).is_ok());
 
     let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let peer = read(&issue_for(&ours, usages), &ours.pem()).unwrap();
+    let peer = read(&issue_for(&ca, usages), &ca.pem()).unwrap();
     for purpose in [Purpose::Server, Purpose::Client, Purpose::Both] {
         assert!(peer.check(purpose, day(40)).is_ok(), "{purpose:?}");
     }
 }
 
 #[test]
-fn what_is_missing_or_does_not_fit_is_no_identity() {
-    let ours = authority();
-    let made = issue(&ours, ExtendedKeyUsagePurpose::ServerAuth);
-    let other = issue(&ours, ExtendedKeyUsagePurpose::ServerAuth);
+fn missing_malformed_or_mismatched_pem_is_rejected() {
+    let ca = authority();
+    let issued = issue(&ca, ExtendedKeyUsagePurpose::ServerAuth);
+    let other = issue(&ca, ExtendedKeyUsagePurpose::ServerAuth);
 
-    let mixed = (made.0.clone(), other.1);
-    assert!(matches!(read(&mixed, &ours.pem()), Err(IdentityError::Key(_))));
+    let mismatched = (issued.0.clone(), other.1);
+    assert!(matches!(read(&mismatched, &ca.pem()), Err(IdentityError::Key(_))));
 
-    let empty = (String::new(), made.1.clone());
-    assert!(matches!(read(&empty, &ours.pem()), Err(IdentityError::Unreadable { what: "certificate", .. })));
+    let empty = (String::new(), issued.1.clone());
+    assert!(matches!(read(&empty, &ca.pem()), Err(IdentityError::Unreadable { what: "certificate", .. })));
 
-    let damaged = (made.0.clone(), made.1.replace("BEGIN", "BEGUN"));
-    assert!(matches!(read(&damaged, &ours.pem()), Err(IdentityError::Unreadable { what: "key", .. })));
-    assert!(matches!(read(&made, ""), Err(IdentityError::Unreadable { what: "CA certificates", .. })));
+    let damaged = (issued.0.clone(), issued.1.replace("BEGIN", "BEGUN"));
+    assert!(matches!(read(&damaged, &ca.pem()), Err(IdentityError::Unreadable { what: "key", .. })));
+    assert!(matches!(read(&issued, ""), Err(IdentityError::Unreadable { what: "CA certificates", .. })));
 }
 
 #[test]
-fn answers_look_like_this() {
+fn permits_have_a_stable_json_format() {
     let granted = Permit::Granted {
         for_ms: 30_000,
         cost: Cost { partitions: vec!["t-0".to_owned()], majority: false },
@@ -94,7 +94,7 @@ fn answers_look_like_this() {
         Blocker::NewController { for_ms: 5 },
     ];
 
-    for (answer, text) in [
+    for (permit, text) in [
         (
             granted,
             json!({"verdict": "granted", "forMs": 30_000, "cost": {"partitions": ["t-0"], "majority": false}}),
@@ -108,7 +108,7 @@ fn answers_look_like_this() {
             ]}),
         ),
     ] {
-        assert_eq!(serde_json::to_value(&answer).unwrap(), text);
-        assert_eq!(serde_json::from_value::<Permit>(text).unwrap(), answer);
+        assert_eq!(serde_json::to_value(&permit).unwrap(), text);
+        assert_eq!(serde_json::from_value::<Permit>(text).unwrap(), permit);
     }
 }

@@ -28,8 +28,8 @@ pub(super) fn check(leaf: &X509Certificate<'_>, expected: &ServerName<'_>) -> Re
 
     let is_named = names.iter().any(|name| match (name, expected) {
         (GeneralName::DNSName(pattern), ServerName::DnsName(host)) => matches(pattern, host.as_ref()),
-        (GeneralName::IPAddress(bytes), ServerName::IpAddress(IpAddr::V4(it))) => *bytes == it.as_ref(),
-        (GeneralName::IPAddress(bytes), ServerName::IpAddress(IpAddr::V6(it))) => *bytes == it.as_ref(),
+        (GeneralName::IPAddress(bytes), ServerName::IpAddress(IpAddr::V4(ip))) => *bytes == ip.as_ref(),
+        (GeneralName::IPAddress(bytes), ServerName::IpAddress(IpAddr::V6(ip))) => *bytes == ip.as_ref(),
         _ => false,
     });
 

@@ -38,7 +38,7 @@ pub(super) fn issuer(certificate: &[u8]) -> Option<CertificateDer<'static>> {
 pub(super) fn leaf(certificate: &[u8], host: Option<&str>) -> Result<CertificateDer<'static>, PkixError> {
     let rewrite = |extensions: &[DerElement<'_>]| {
         let Some(host) = host else { return Some(without(extensions, &[BASIC_CONSTRAINTS])) };
-        let names = match extensions.iter().find(|it| id(it) == SUBJECT_ALT_NAME) {
+        let names = match extensions.iter().find(|element| id(element) == SUBJECT_ALT_NAME) {
             Some(extension) => der::first(der::split(extension.content)?.last()?.content)?.content,
             None => &[],
         };
@@ -78,8 +78,10 @@ fn id<'a>(extension: &DerElement<'a>) -> &'a [u8] {
 }
 
 fn without(extensions: &[DerElement<'_>], ids: &[&[u8]]) -> Vec<u8> {
-    let kept = extensions.iter().filter(|it| !DROPPED.contains(&id(it)) && !ids.contains(&id(it)));
-    kept.flat_map(|it| it.encoded).copied().collect()
+    let kept = extensions
+        .iter()
+        .filter(|extension| !DROPPED.contains(&id(extension)) && !ids.contains(&id(extension)));
+    kept.flat_map(|extension| extension.encoded).copied().collect()
 }
 
 fn copy(
@@ -93,7 +95,7 @@ fn copy(
     let [_serial, inner_algorithm, issuer, validity, subject, key, optional @ ..] = after_version else {
         return None;
     };
-    let extensions = match optional.iter().find(|it| it.tag == EXPLICIT + 3) {
+    let extensions = match optional.iter().find(|field| field.tag == EXPLICIT + 3) {
         Some(extensions) => der::split(der::first(extensions.content)?.content)?,
         None => Vec::new(),
     };

@@ -51,7 +51,8 @@ impl OwnKeys {
         provider: &CryptoProvider,
         now: UnixTime,
     ) -> Result<Self, PkixError> {
-        let mut keys: Vec<_> = entries.into_iter().map(|it| OwnKey::new(it, role, provider, now)).collect();
+        let mut keys: Vec<_> =
+            entries.into_iter().map(|entry| OwnKey::new(entry, role, provider, now)).collect();
         keys.sort_by_key(|key| (key.is_err(), key.as_ref().ok().map(|key| key.flaws)));
         let mut keys = keys.into_iter();
         Ok(Self { best: keys.next().ok_or(PkixError::NoKey)??, others: keys.flatten().collect() })
@@ -65,7 +66,8 @@ impl OwnKeys {
     /// A warning, if only the store's order decides between keys. It follows the store's name.
     pub fn ambiguity(&self) -> Option<String> {
         let OwnKey { alias, subject, flaws, .. } = &self.best;
-        let equal: Vec<_> = self.others.iter().filter(|it| it.flaws == *flaws).map(|it| &it.alias).collect();
+        let equal: Vec<_> =
+            self.others.iter().filter(|key| key.flaws == *flaws).map(|key| &key.alias).collect();
         (!equal.is_empty()).then(|| {
             format!(
                 "has several keys that fit: {alias:?} with subject {subject} is preferred to {equal:?}, and \
@@ -117,7 +119,9 @@ impl OwnKey {
     fn names_any(&self, wanted: &[Vec<u8>]) -> bool {
         let is_wanted = |name: &[u8]| comparable(name).is_some_and(|name| wanted.contains(&name));
         let mut chain = self.certified.cert.iter().filter_map(|der| rules::parse(der).ok());
-        chain.any(|it| is_wanted(it.issuer().as_raw()) || is_wanted(it.subject().as_raw()))
+        chain.any(|certificate| {
+            is_wanted(certificate.issuer().as_raw()) || is_wanted(certificate.subject().as_raw())
+        })
     }
 }
 
@@ -191,11 +195,14 @@ mod tests {
         let presented = |issuers: &[&str]| {
             let certificates: Vec<_> = issuers
                 .iter()
-                .map(|it| named(it).self_signed(&KeyPair::generate().unwrap()).unwrap())
+                .map(|name| named(name).self_signed(&KeyPair::generate().unwrap()).unwrap())
                 .collect();
-            let parsed: Vec<_> = certificates.iter().map(|it| rules::parse(it.der()).unwrap()).collect();
-            let key =
-                keys.resolve(&parsed.iter().map(|it| it.subject().as_raw()).collect::<Vec<_>>(), &[])?;
+            let parsed: Vec<_> =
+                certificates.iter().map(|certificate| rules::parse(certificate.der()).unwrap()).collect();
+            let key = keys.resolve(
+                &parsed.iter().map(|certificate| certificate.subject().as_raw()).collect::<Vec<_>>(),
+                &[],
+            )?;
             crate::pkix::subject::of_name(rules::parse(&key.cert[0]).unwrap().subject().as_raw())
         };
 

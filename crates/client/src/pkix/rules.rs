@@ -35,17 +35,23 @@ pub(super) fn is_ca(certificate: &X509Certificate<'_>) -> bool {
     if certificate.version() != X509Version::V3 {
         return is_self_issued(certificate);
     }
-    let may_sign = certificate.key_usage().is_ok_and(|it| it.is_none_or(|it| it.value.key_cert_sign()));
+    let may_sign = certificate
+        .key_usage()
+        .is_ok_and(|extension| extension.is_none_or(|usage| usage.value.key_cert_sign()));
     certificate.is_ca() && may_sign
 }
 
 pub(super) fn check_usage(leaf: &X509Certificate<'_>, role: PeerRole) -> Result<(), PkixError> {
     let lacks = |what| Err(PkixError::Usage(name(leaf), what));
-    if leaf.key_usage().map_err(|_| PkixError::Malformed)?.is_some_and(|it| !it.value.digital_signature()) {
+    if leaf
+        .key_usage()
+        .map_err(|_| PkixError::Malformed)?
+        .is_some_and(|usage| !usage.value.digital_signature())
+    {
         return lacks("the key usage digitalSignature");
     }
     let extended = leaf.extended_key_usage().map_err(|_| PkixError::Malformed)?;
-    match (extended.map(|it| it.value).filter(|it| !it.any), role) {
+    match (extended.map(|extension| extension.value).filter(|usage| !usage.any), role) {
         (Some(it), PeerRole::Client) if !it.client_auth => return lacks("the extended key usage clientAuth"),
         (Some(it), PeerRole::Server) if !it.server_auth => return lacks("the extended key usage serverAuth"),
         _ => {}

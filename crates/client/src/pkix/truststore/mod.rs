@@ -30,7 +30,7 @@ impl Truststore {
             let Ok(parsed) = rules::parse(&entry) else { continue };
             store.hints.push(parsed.subject().as_raw().to_vec().into());
             if let Some(copy) = normalized::issuer(&entry).filter(|_| rules::is_ca(&parsed)) {
-                store.anchors.extend(webpki::anchor_from_trusted_cert(&copy).map(|it| it.to_owned()));
+                store.anchors.extend(webpki::anchor_from_trusted_cert(&copy).map(|anchor| anchor.to_owned()));
             }
             store.entries.push(entry);
         }
@@ -59,7 +59,7 @@ impl Truststore {
         // As in the JDK, an entry is trusted whatever its validity period and its usages are.
         if !self.entries.contains(leaf) {
             let is_constrained = |der: &CertificateDer<'_>| {
-                let has_constraints = rules::parse(der).is_ok_and(|it| it.name_constraints() != Ok(None));
+                let has_constraints = rules::parse(der).is_ok_and(|ca| ca.name_constraints() != Ok(None));
                 has_constraints && !self.entries.contains(der)
             };
             let uses_name =
@@ -82,7 +82,9 @@ impl Truststore {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), webpki::Error> {
-        let issuers = intermediates.iter().filter(|der| rules::parse(der).is_ok_and(|it| rules::is_ca(&it)));
+        let issuers = intermediates
+            .iter()
+            .filter(|der| rules::parse(der).is_ok_and(|certificate| rules::is_ca(&certificate)));
         let issuers: Vec<_> = issuers.filter_map(|der| normalized::issuer(der)).collect();
         // Copies have no extended key usage, so either purpose passes.
         let leaf = EndEntityCert::try_from(copy)?;
@@ -100,11 +102,12 @@ impl Truststore {
             rules::check_digest(&current)?;
             let name = current.issuer().as_raw();
             let entry = self.hints.iter().zip(&self.entries).find(|(subject, _)| subject.as_ref() == name);
-            let issuer = match (entry, others.iter().position(|it| it.subject().as_raw() == name)) {
-                (Some((_, entry)), _) => rules::parse(entry)?,
-                (None, Some(index)) => others.swap_remove(index),
-                (None, None) => break,
-            };
+            let issuer =
+                match (entry, others.iter().position(|candidate| candidate.subject().as_raw() == name)) {
+                    (Some((_, entry)), _) => rules::parse(entry)?,
+                    (None, Some(index)) => others.swap_remove(index),
+                    (None, None) => break,
+                };
 
             rules::check_key(&issuer)?;
             if !rules::is_ca(&issuer) {

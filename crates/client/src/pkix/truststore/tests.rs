@@ -23,7 +23,7 @@ fn verify(trusted: &Made, chain: &[&[u8]]) -> Result<(), String> {
     let store = Truststore::new(vec![trusted.der().clone()]).unwrap();
     store
         .verify(&chain[0], &chain[1..], (PeerRole::Client, None), UnixTime::now())
-        .map_err(|it| crate::describe_io_error(&std::io::Error::other(it)))
+        .map_err(|error| crate::describe_io_error(&std::io::Error::other(error)))
 }
 
 #[test]
@@ -64,29 +64,29 @@ fn a_peer_cannot_present_a_copy() {
 }
 
 #[test]
-fn a_refusal_is_explained_in_words() {
+fn a_rejection_has_a_readable_message() {
     let ca = make("ca", CA, None);
-    let refusal = |change: fn(&mut CertificateParams)| {
+    let rejection = |change: fn(&mut CertificateParams)| {
         let mut params = CertificateParams::default();
         change(&mut params);
         verify(&ca, &[params.signed_by(&KeyPair::generate().unwrap(), &ca).unwrap().der()]).unwrap_err()
     };
 
-    let critical = refusal(|params| {
+    let critical = rejection(|params| {
         params.custom_extensions = vec![rcgen::CustomExtension::from_oid_content(&[1, 2, 3, 4], vec![5, 0])];
         params.custom_extensions[0].set_criticality(true);
     });
 
     // From ecdsa-with-SHA256 to an unassigned identifier.
     let mut unsupported = make("client", IsCa::NoCa, Some(&ca)).der().to_vec();
-    while let Some(at) = unsupported.windows(5).position(|it| it == [0xCE, 0x3D, 4, 3, 2]) {
+    while let Some(at) = unsupported.windows(5).position(|window| window == [0xCE, 0x3D, 4, 3, 2]) {
         unsupported[at + 4] = 9;
     }
 
     for (text, words) in [
         (critical, "unsupported critical extension"),
-        (refusal(|params| params.not_after = rcgen::date_time_ymd(1974, 1, 1)), "expired before"),
-        (refusal(|params| params.not_after = rcgen::date_time_ymd(2001, 1, 1)), "certificate expired"),
+        (rejection(|params| params.not_after = rcgen::date_time_ymd(1974, 1, 1)), "expired before"),
+        (rejection(|params| params.not_after = rcgen::date_time_ymd(2001, 1, 1)), "certificate expired"),
         (verify(&ca, &[&unsupported]).unwrap_err(), "unsupported signature algorithm"),
         (verify(&ca, &[make("stranger", CA, None).der()]).unwrap_err(), "not signed by a trusted CA"),
     ] {

@@ -1,13 +1,13 @@
-//! What happened in each second of a load, and over all of it.
+//! Per-second and overall statistics of a load.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// Latencies are kept from 1 µs up to this many µs (an hour); what takes longer counts as an hour.
+/// One hour. Longer latencies are clamped to it.
 const LONGEST: u64 = 3_600_000_000;
-/// Seconds that are kept apart; what comes later counts in the last one.
+/// The maximum number of per-second buckets. Later events are counted in the last bucket.
 const SECONDS: usize = 24 * 3600;
 
 /// Counts and latencies of a load. Times are nanoseconds since its start.
@@ -17,7 +17,7 @@ pub struct Series {
     acknowledged: Histogram<u64>,
     delivered: Histogram<u64>,
     gaps: Gaps,
-    /// Latencies of records due before this are left out of the percentiles.
+    /// Records scheduled before this time are excluded from the percentiles.
     measured_from: u64,
 }
 
@@ -30,24 +30,24 @@ struct Second {
     latency: Histogram<u32>,
 }
 
-/// What happened in one second, for the report. Latencies are in milliseconds.
+/// The statistics of one second. Latencies are in milliseconds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Row {
     /// Seconds since the start.
     pub second: usize,
-    /// Records due in it.
+    /// Records scheduled in this second.
     pub sent: u64,
-    /// Acknowledgements that came in it.
+    /// Acknowledgments received in this second.
     pub acked: u64,
-    /// Records given up in it.
+    /// Records that failed in this second.
     pub failed: u64,
-    /// Records that reached consumers in it, all groups together.
+    /// Records delivered in this second, summed over all groups.
     pub delivered: u64,
-    /// Latency of the records due in it.
+    /// The median latency of the records scheduled in this second.
     pub p50_ms: f64,
-    /// Latency of the records due in it.
+    /// Their p99 latency.
     pub p99_ms: f64,
-    /// Latency of the records due in it.
+    /// Their maximum latency.
     pub max_ms: f64,
 }
 
@@ -62,18 +62,18 @@ pub struct Percentiles {
     pub mean_ms: f64,
 }
 
-/// The longest times without an acknowledgement, in milliseconds.
+/// The longest intervals without an acknowledgment, in milliseconds.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct LongestGaps {
-    /// From any partition.
+    /// Across all partitions.
     pub all_ms: f64,
-    /// From the partition that owed one for the longest time.
+    /// On a single partition, while it had a record outstanding.
     pub partition_ms: f64,
 }
 
 impl Series {
-    /// For a load on so many partitions. Records due before `measured_from` do not count in the percentiles
-    /// of the whole load.
+    /// Creates an empty series. Records scheduled before `measured_from` are excluded from the overall
+    /// percentiles.
     #[must_use]
     pub fn new(partitions: usize, measured_from: Duration) -> Self {
         Self {
@@ -85,13 +85,13 @@ impl Series {
         }
     }
 
-    /// A record became due.
+    /// Counts a record scheduled at `due`.
     pub fn sent(&mut self, partition: i32, due: u64) {
         self.second(due).sent += 1;
         self.gaps.sent(partition, due);
     }
 
-    /// A record due at `due` was acknowledged at `now`.
+    /// Counts a record scheduled at `due` and acknowledged at `now`.
     pub fn acked(&mut self, partition: i32, due: u64, now: u64) {
         let micros = now.saturating_sub(due) / 1000;
         self.second(now).acked += 1;
@@ -100,15 +100,16 @@ impl Series {
         if due >= self.measured_from {
             self.acknowledged.saturating_record(micros);
         }
+
         self.gaps.acked(partition, now);
     }
 
-    /// The client gave a record up.
+    /// Counts a failed send.
     pub fn failed(&mut self, now: u64) {
         self.second(now).failed += 1;
     }
 
-    /// A record due at `due` reached a consumer at `now`.
+    /// Counts a record scheduled at `due` and delivered to a consumer at `now`.
     pub fn delivered(&mut self, due: u64, now: u64) {
         self.second(now).delivered += 1;
         if due >= self.measured_from {
@@ -116,25 +117,25 @@ impl Series {
         }
     }
 
-    /// From the due time to the acknowledgement.
+    /// Latency from the scheduled send to the acknowledgment.
     #[must_use]
     pub fn latency(&self) -> Percentiles {
         percentiles(&self.acknowledged)
     }
 
-    /// From the due time to the consumer.
+    /// Latency from the scheduled send to delivery to a consumer.
     #[must_use]
     pub fn end_to_end(&self) -> Percentiles {
         percentiles(&self.delivered)
     }
 
-    /// The longest silences until now.
+    /// The longest acknowledgment gaps so far.
     #[must_use]
     pub fn gaps(&self) -> LongestGaps {
         self.gaps.longest()
     }
 
-    /// All seconds.
+    /// One row per second.
     #[must_use]
     pub fn rows(&self) -> Vec<Row> {
         self.seconds.iter().enumerate().map(|(second, counts)| counts.row(second)).collect()
@@ -151,6 +152,7 @@ impl Series {
                 latency: small_histogram(),
             });
         }
+
         self.seconds.get_mut(second).expect("made above")
     }
 }
@@ -170,12 +172,13 @@ impl Second {
     }
 }
 
-/// Times without an acknowledgement. Those of a partition count only while it owes one.
+/// Tracks intervals without an acknowledgment. A partition's gap counts only while it has a record
+/// outstanding.
 #[derive(Debug)]
 struct Gaps {
     last: u64,
     longest: u64,
-    /// Since when a partition owes an acknowledgement, and its longest silence.
+    /// For each partition: when its current gap started, and its longest gap.
     partitions: Vec<(Option<u64>, u64)>,
 }
 
@@ -189,6 +192,7 @@ impl Gaps {
     fn acked(&mut self, partition: i32, now: u64) {
         self.longest = self.longest.max(now.saturating_sub(self.last));
         self.last = self.last.max(now);
+
         if let Some((since, longest)) = self.partition(partition) {
             *longest = (*longest).max(since.map_or(0, |since| now.saturating_sub(since)));
             *since = None;
@@ -215,7 +219,7 @@ fn histogram(digits: u8) -> Histogram<u64> {
     Histogram::new_with_bounds(1, LONGEST, digits).expect("the bounds are right")
 }
 
-/// For one second: two digits, and only as much memory as its values need.
+/// A per-second histogram. It has two significant digits and grows on demand, to save memory.
 fn small_histogram() -> Histogram<u32> {
     let mut histogram = Histogram::new(2).expect("two digits are right");
     histogram.auto(true);
@@ -247,6 +251,7 @@ mod tests {
         let mut series = Series::new(1, Duration::ZERO);
         series.sent(0, 900 * MS);
         series.acked(0, 900 * MS, 1900 * MS);
+
         let rows = series.rows();
         assert_eq!((rows[0].sent, rows[0].acked, rows[1].acked), (1, 0, 1));
         assert!((rows[0].max_ms - 1000.0).abs() < 10.0, "{rows:?}");
@@ -269,6 +274,7 @@ mod tests {
         }
         series.sent(1, 320 * MS);
         series.acked(1, 320 * MS, 350 * MS);
+
         let gaps = series.gaps();
         assert!((gaps.all_ms - 300.0).abs() < 1e-9 && (gaps.partition_ms - 300.0).abs() < 1e-9, "{gaps:?}");
     }

@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-/// How often memory is looked at.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// CPU-seconds, user and system, of a process and all its threads since it began.
+/// The total user and system CPU-seconds of a process, including all its threads.
 ///
 /// # Errors
 ///
-/// Where there is no such process.
+/// Fails if the process does not exist.
 pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     let stat =
         std::fs::read_to_string(format!("/proc/{pid}/stat")).with_context(|| format!("process {pid}"))?;
@@ -26,28 +25,28 @@ pub(crate) fn total_cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
     pids.iter().copied().map(cpu_seconds).sum()
 }
 
-/// CPU-seconds that were not idle, of the whole machine since it began.
+/// The host's non-idle CPU-seconds since boot.
 ///
 /// # Errors
 ///
-/// Where there is no /proc.
+/// Fails if `/proc/stat` cannot be read.
 pub fn machine_seconds() -> anyhow::Result<f64> {
     let stat = std::fs::read_to_string("/proc/stat").context("/proc/stat")?;
     busy_of(&stat).map(seconds).context("/proc/stat: no line for all CPUs")
 }
 
-/// Resident memory of a process in bytes, pages of files that it maps included.
+/// A process's RSS in bytes, including mapped file pages.
 ///
 /// # Errors
 ///
-/// Where there is no such process.
+/// Fails if the process does not exist.
 pub fn resident(pid: u32) -> anyhow::Result<u64> {
     let status =
         std::fs::read_to_string(format!("/proc/{pid}/status")).with_context(|| format!("process {pid}"))?;
     bytes_of(&status, "VmRSS:").with_context(|| format!("/proc/{pid}/status: no VmRSS"))
 }
 
-/// The most resident memory that a process has had, in bytes.
+/// A process's peak RSS, in bytes.
 pub(crate) fn resident_peak(pid: u32) -> anyhow::Result<u64> {
     let path = format!("/proc/{pid}/status");
     bytes_of(&std::fs::read_to_string(&path)?, "VmHWM:").context(path)
@@ -58,7 +57,7 @@ pub(crate) fn available_memory() -> anyhow::Result<u64> {
     bytes_of(&std::fs::read_to_string("/proc/meminfo")?, "MemAvailable:").context("/proc/meminfo")
 }
 
-/// A thread that looks for the most memory that some processes use together, until [`MemoryPeak::end`].
+/// Samples the combined RSS of several processes on a background thread, and tracks its peak.
 pub struct MemoryPeak {
     peak: Arc<AtomicU64>,
     over: Arc<AtomicBool>,
@@ -66,11 +65,12 @@ pub struct MemoryPeak {
 }
 
 impl MemoryPeak {
-    /// Starts to follow these processes.
+    /// Starts sampling these processes.
     #[must_use]
     pub fn follow(pids: Vec<u32>) -> Self {
         let peak = Arc::new(AtomicU64::new(0));
         let over = Arc::new(AtomicBool::new(false));
+
         let noted = Arc::clone(&peak);
         let ended = Arc::clone(&over);
         let thread = std::thread::spawn(move || {
@@ -80,10 +80,11 @@ impl MemoryPeak {
                 std::thread::sleep(EVERY);
             }
         });
+
         Self { peak, over, thread }
     }
 
-    /// The most that was seen, in bytes.
+    /// Stops sampling and returns the peak in bytes.
     #[must_use]
     pub fn end(self) -> u64 {
         self.over.store(true, Ordering::Relaxed);
@@ -97,13 +98,13 @@ fn bytes_of(text: &str, field: &str) -> Option<u64> {
     Some(kib.parse::<u64>().ok()? * 1024)
 }
 
-/// utime + stime: the 14th and 15th field; the 2nd, the name, may hold anything.
+/// Sums utime and stime, fields 14 and 15. Field 2, the process name, can contain spaces and parentheses.
 fn ticks_of(stat: &str) -> Option<u64> {
     let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_ascii_whitespace().skip(11);
     Some(fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?)
 }
 
-/// user, nice, system, irq, softirq, steal of the line for all CPUs.
+/// Sums user, nice, system, irq, softirq and steal from the aggregate `cpu` line.
 fn busy_of(stat: &str) -> Option<u64> {
     let fields: Vec<u64> = stat
         .lines()
@@ -140,6 +141,7 @@ mod tests {
         let pid = std::process::id();
         assert!(resident(pid).unwrap() > 100_000);
         assert!(cpu_seconds(pid).unwrap() <= machine_seconds().unwrap());
+
         let peak = MemoryPeak::follow(vec![pid]);
         std::thread::sleep(Duration::from_millis(20));
         assert!(peak.end() > 100_000);

@@ -1,4 +1,4 @@
-//! What the fuzz targets share.
+//! Helpers shared by the fuzz targets.
 
 use bytes::Bytes;
 use ottla_wire::Records;
@@ -7,23 +7,24 @@ use ottla_wire::registry::Schema;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Memory that a decoder may take for a byte of input, and for none at all: see
-/// `crates/wire/tests/malformed.rs`.
+/// A decoder may allocate this much per input byte, plus `MEMORY_BASE`. See `crates/wire/tests/malformed.rs`.
 const MEMORY_PER_BYTE: u64 = 16;
 const MEMORY_BASE: u64 = 64 * 1024 + 4096;
-/// Where a batch has its checksum.
+/// The position of the CRC in a batch.
 const CRC_OFFSET: usize = 17;
 
-/// Reads the message in bounded memory; what can be read can be written, and stays the same from then on.
+/// Checks that decoding uses bounded memory, and that a decoded message can be encoded and then round-trips
+/// unchanged.
 pub fn check(schema: &Schema, body: Bytes, version: i16) {
     let len = body.len() as u64;
     let memory = allocation_counter::measure(|| drop(schema.decode(body.clone(), version)));
     let bound = MEMORY_BASE + MEMORY_PER_BYTE * len;
+
     assert!(memory.bytes_max <= bound, "{} version {version}: {memory:?} for {len} bytes", schema.name);
     assert!(schema.settles(body, version), "{} version {version} does not settle", schema.name);
 }
 
-/// Gives every batch the checksum that it should have, so that what lies behind the checksum is tried too.
+/// Recomputes every batch's CRC, so that the fuzzer reaches the code after the CRC check.
 pub fn repair_checksums(mut log: &mut [u8]) {
     while let Some(length) = log.get(8..LOG_OVERHEAD) {
         let length = u32::from_be_bytes(length.try_into().expect("four bytes")) as usize;
@@ -31,6 +32,7 @@ pub fn repair_checksums(mut log: &mut [u8]) {
         if size < HEADER_LEN || size > log.len() {
             return;
         }
+
         let (batch, rest) = log.split_at_mut(size);
         let crc = compute_crc(batch);
         batch[CRC_OFFSET..CRC_OFFSET + 4].copy_from_slice(&crc.to_be_bytes());
@@ -38,7 +40,7 @@ pub fn repair_checksums(mut log: &mut [u8]) {
     }
 }
 
-/// The batches, out of the file that they may lie in.
+/// Returns the batches' bytes, reading them from the file if `records` is a file region.
 pub fn read(records: &Records) -> Bytes {
     match records {
         Records::Bytes(bytes) => bytes.clone(),
@@ -50,12 +52,12 @@ pub fn read(records: &Records) -> Bytes {
     }
 }
 
-/// The input's first byte, and what follows.
+/// Splits the input into its leading flags byte and the rest.
 pub fn flags(data: &[u8]) -> Option<(u8, &[u8])> {
     data.split_first().map(|(flags, rest)| (*flags, rest))
 }
 
-/// Cuts off a piece that begins with its length in two bytes, or all that is left.
+/// Splits off a chunk with a two-byte length prefix. Returns the remaining input if it is too short.
 pub fn piece<'a>(data: &mut &'a [u8]) -> &'a [u8] {
     let Some((length, rest)) = data.split_at_checked(2) else { return std::mem::take(data) };
     let length = usize::from(u16::from_be_bytes([length[0], length[1]])).min(rest.len());
@@ -64,29 +66,29 @@ pub fn piece<'a>(data: &mut &'a [u8]) -> &'a [u8] {
     piece
 }
 
-/// A directory in memory that is removed when dropped.
+/// A temporary directory on a tmpfs, removed on drop.
 pub struct Scratch(tempfile::TempDir);
 
 impl Scratch {
-    /// An empty one.
+    /// Creates an empty directory.
     #[expect(clippy::new_without_default, reason = "it touches the file system")]
     pub fn new() -> Self {
         Self(tempfile::tempdir_in("/dev/shm").expect("a directory in /dev/shm"))
     }
 
-    /// The directory.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         self.0.path()
     }
 
-    /// A directory in it.
+    /// Creates a subdirectory.
     pub fn directory(&self, name: &str) -> PathBuf {
         let path = self.path().join(name);
         std::fs::create_dir(&path).expect("an empty directory");
         path
     }
 
-    /// Writes a file into it.
+    /// Writes a file in the directory.
     pub fn file(&self, name: &str, content: &[u8]) -> PathBuf {
         let path = self.path().join(name);
         std::fs::write(&path, content).expect("space in /dev/shm");

@@ -1,5 +1,5 @@
-//! Record batches: headers, records, patches, decompression, and what a leader appends. The first byte has
-//! flags: 1 asks for right checksums.
+//! Fuzzes record batches: header and record parsing, header patching, decompression and leader appends. The
+//! first input byte contains flags: 1 repairs the checksums.
 #![no_main]
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use ottla_wire::batch::{
 };
 use std::sync::Arc;
 
-/// Most that a body may decompress to here.
+/// The limit on a decompressed batch body.
 const MAX_BODY: usize = 1 << 20;
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
@@ -25,6 +25,7 @@ fuzz_target!(|data: &[u8]| {
         repair_checksums(&mut data);
     }
     let data = Bytes::from(data);
+
     let mut valid = true;
     for batch in batches(&data) {
         let Ok(batch) = batch else { break };
@@ -38,12 +39,13 @@ fuzz_target!(|data: &[u8]| {
             assert!(body.len() <= MAX_BODY);
         }
     }
+
     if valid {
         append(data);
     }
 });
 
-/// Records and their bare bounds: where the first can be read, so can the second.
+/// Every record that the full parser accepts must also be accepted by `skim_record`.
 fn read_twice(batch: &Batch) {
     let read = RecordIter::new(&batch.header, batch.body()).take_while(Result::is_ok).count();
     let mut rest = &batch.body()[..];
@@ -52,23 +54,25 @@ fn read_twice(batch: &Batch) {
         rest = after;
         skimmed += 1;
     }
-    // Reading asks for UTF-8 in header keys as well.
+
+    // The full parser is stricter: it also requires UTF-8 header keys.
     assert!(read <= skimmed || batch.header.record_count < 0, "{read} records read, {skimmed} skimmed");
 }
 
-/// Offset and leader epoch lie outside of the checksum.
+/// The CRC does not cover the base offset or the leader epoch.
 fn patch(batch: &Batch) {
     let mut raw = batch.bytes.to_vec();
     patch_base_offset(&mut raw, 7).unwrap();
     patch_leader_epoch(&mut raw, 8).unwrap();
     assert_eq!(compute_crc(&raw), compute_crc(&batch.bytes));
+
     if patch_max_timestamp(&mut raw, TimestampType::LogAppendTime, 9).is_ok() {
         let header = BatchHeader::parse(&raw).unwrap();
         assert_eq!((header.base_offset, header.max_timestamp), (7, 9));
     }
 }
 
-/// A batch that the leader takes is there to be read, also after a crash.
+/// A batch that the leader accepts must be readable, including after crash recovery.
 fn append(data: Bytes) {
     let scratch = Scratch::new();
     let config = LogConfig { max_decompressed_bytes: MAX_BODY, ..LogConfig::default() };
@@ -77,12 +81,14 @@ fn append(data: Bytes) {
         let disk = Arc::new(StdDisk);
         Log::open(path, config.clone(), disk, Opening::default(), NOW).expect("the log opens")
     };
+
     let mut log = open();
     let Ok(appended) = log.append_as_leader(data, LeaderEpoch(3), Origin::Client, NOW) else {
         assert_eq!(log.end_offset(), Offset(0), "what is refused leaves nothing");
         return;
     };
     assert_eq!((appended.base_offset, log.end_offset().0), (Offset(0), appended.last_offset.0 + 1));
+
     let read = |log: &Log| {
         let slice = log.read(Offset(0), usize::MAX, Offset::MAX, true).expect("it can be read");
         ottla_fuzz::read(&slice.records)
@@ -93,6 +99,7 @@ fn append(data: Bytes) {
         batch.verify_crc().expect("a right checksum");
         assert_eq!(batch.header.partition_leader_epoch, 3);
     }
+
     drop(log);
     let log = open();
     assert_eq!(log.end_offset().0, appended.last_offset.0 + 1, "recovery keeps it");

@@ -1,5 +1,6 @@
-//! A record in a coordinator's topic: key (after its length), then value. Each as every type that it may be,
-//! and both together as the coordinators load them.
+//! Fuzzes the records of the coordinators' internal topics. The input is a length-prefixed key, followed by
+//! the value. Decodes each with every candidate schema, and then both together, as the coordinators do when
+//! loading.
 #![no_main]
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ fuzz_target!(|data: &[u8]| {
     let mut rest = data;
     let key = Bytes::copy_from_slice(ottla_fuzz::piece(&mut rest));
     let value = Bytes::copy_from_slice(rest);
+
     if let Ok((kind, body)) = split_prefix(key.clone()) {
         for schema in SCHEMAS.iter().filter(|schema| schema.kind == Kind::CoordinatorKey) {
             if schema.key == Some(kind) {
@@ -22,11 +24,13 @@ fuzz_target!(|data: &[u8]| {
             }
         }
     }
+
     if let Ok((version, body)) = split_prefix(value.clone()) {
         for schema in SCHEMAS.iter().filter(|schema| schema.kind == Kind::CoordinatorValue) {
             ottla_fuzz::check(schema, body.clone(), version);
         }
     }
+
     for value in [Some(value), None] {
         if let Ok(Some(record)) = TransactionRecord::decode(key.clone(), value.clone())
             && let Ok((key, value)) = record.encode()
@@ -36,11 +40,13 @@ fuzz_target!(|data: &[u8]| {
                 Some(record)
             );
         }
+
         if let Ok(Some(record)) = ShareState::decode(key.clone(), value.clone())
             && let Ok((key, value)) = ShareState::encode(&record)
         {
             assert_eq!(ShareState::decode(key, value).expect("what was written can be read"), Some(record));
         }
+
         let Ok(Some(record)) = GroupRecord::decode(key.clone(), value) else { continue };
         if let Ok((key, value)) = record.encode() {
             assert_eq!(GroupRecord::decode(key, value).expect("what was written can be read"), Some(record));

@@ -1,6 +1,6 @@
-//! A partition's directory made of rubbish: a segment, its indexes, a producer snapshot, checkpoints. The
-//! first byte has flags: 1 opens as after a clean shutdown, 2 asks for right checksums; then the files, each
-//! after its length.
+//! Fuzzes a partition directory: a segment, its indexes, a producer snapshot and checkpoints. The first input
+//! byte contains flags: 1 opens the log as after a clean shutdown, and 2 repairs the checksums. The files
+//! follow, each with a length prefix.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 const CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 const LOG: &str = "00000000000000000000.log";
-/// In this order in the input.
+/// The files, in input order.
 const FILES: [&str; 10] = [
     LOG,
     "00000000000000000000.index",
@@ -31,6 +31,7 @@ const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
 fuzz_target!(|data: &[u8]| {
     let Some((flags, mut rest)) = flags(data) else { return };
+
     let scratch = Scratch::new();
     let dir = scratch.directory("t-0");
     for name in FILES {
@@ -46,24 +47,29 @@ fuzz_target!(|data: &[u8]| {
             std::fs::write(dir.join(name), content).expect("space in /dev/shm");
         }
     }
+
     let _ = PartitionMetadata::read(&StdDisk, &dir);
     let _ = CleanShutdown::read(&StdDisk, &dir);
     checkpoint(&dir);
+
     let clean = flags & 1 != 0;
     let Ok(mut log) = open(&dir, clean) else { return };
     look(&log, clean);
+
     let (start, end) = (log.start_offset(), log.end_offset());
     let epoch = log.last_epoch();
     if clean {
-        // Nothing was checked that would let the rest hold.
+        // A clean open skips recovery, so the assertions below do not apply.
         let _ = log.truncate_to(Offset(1), NOW);
         let _ = log.close_clean(NOW);
         return;
     }
+
     log.close_clean(NOW).expect("a recovered log closes");
     let mut log = open(&dir, true).expect("and opens again");
     assert_eq!((log.start_offset(), log.end_offset(), log.last_epoch()), (start, end, epoch));
     look(&log, false);
+
     let middle = Offset(start.0 + (end.0 - start.0) / 2);
     log.truncate_to(middle, NOW).expect("it can be cut");
     assert!(log.end_offset() <= middle && log.end_offset() >= start);
@@ -74,7 +80,7 @@ fn open(dir: &Path, clean: bool) -> Result<Log, LogError> {
     Log::open(dir.to_owned(), LogConfig::default(), Arc::new(StdDisk), opening, NOW)
 }
 
-/// What is read once can be written, and reads the same.
+/// A checkpoint that parses must round-trip.
 fn checkpoint(dir: &Path) {
     let file = OffsetCheckpoint::new(Arc::new(StdDisk), dir.join(CHECKPOINT));
     if let Ok(offsets) = file.read() {
@@ -83,10 +89,11 @@ fn checkpoint(dir: &Path) {
     }
 }
 
-/// Reads by offset and by time, whatever the indexes say. After a recovery every batch is whole and follows
-/// the last.
+/// Reads by offset and by timestamp, with arbitrary index contents. After recovery, batches must be intact
+/// and in order.
 fn look(log: &Log, damaged: bool) {
     assert!(log.start_offset() <= log.end_offset());
+
     let mut offset = log.start_offset();
     while offset < log.end_offset() {
         let slice = match log.read(offset, 1000, Offset::MAX, true) {
@@ -101,12 +108,14 @@ fn look(log: &Log, damaged: bool) {
                 assert!(batch.header.last_offset() < log.end_offset().0);
             }
         }
+
         if slice.next_offset <= offset {
             assert!(damaged || slice.next_offset == log.end_offset(), "no way on from offset {offset}");
             break;
         }
         offset = slice.next_offset;
     }
+
     for at in [0, 1, 1_000, NOW.0, i64::MAX] {
         let _ = log.view().offset_for_timestamp(TimestampMs(at));
     }

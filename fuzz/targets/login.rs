@@ -1,5 +1,5 @@
-//! What a client sends to say who it is, and the stores that its certificates are believed by. Whatever
-//! comes, nobody is let in who does not know a password, and a store is read or refused with a reason.
+//! Fuzzes SASL exchanges, client certificates, keystores and truststores. No input may authenticate without
+//! the password, and a store must either load or be rejected with an error message.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -16,7 +16,7 @@ use rustls::server::danger::ClientCertVerifier as _;
 const KEYS: &[u8] =
     br#"{"keys": [{"kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
 
-/// Everybody has a password, which nothing here is made from.
+/// Gives every user credentials that the fuzzer's inputs are not derived from.
 struct Unknown;
 
 impl Credentials for Unknown {
@@ -35,6 +35,7 @@ fuzz_target!(|data: &[u8]| {
         drop(KeySet::read(data));
         let verifier = ClientVerifier { truststore: Truststore::default(), is_required: true };
         assert!(verifier.verify_client_cert(&data.into(), &[data.into()], UnixTime::now()).is_err());
+
         let text = String::from_utf8_lossy(data);
         drop((subject::of_certificate(data), subject::respelled(&text), read_truststore(data, None)));
         drop((jaas::parse_sections(&text), MappingRules::parse(&text).map(|it| it.apply("CN=ada,O=Shop"))));
@@ -43,6 +44,7 @@ fuzz_target!(|data: &[u8]| {
         }
         return;
     };
+
     let mut exchange = Exchange::new(*mechanism);
     for message in data.split(|byte| *byte == b'\n') {
         match exchange.take(message, &Unknown) {

@@ -1,5 +1,5 @@
-//! A value of the metadata log, frame and all. Both readers of frames agree; the record can be applied to an
-//! image.
+//! Fuzzes a framed metadata record. Runs both frame decoders, checks that the record round-trips, and applies
+//! it to a metadata image.
 #![no_main]
 
 use bytes::Bytes;
@@ -16,11 +16,13 @@ fuzz_target!(|data: &[u8]| {
             ottla_fuzz::check(schema, frame.body.clone(), frame.version);
         }
     }
+
     let Ok(record) = VersionedRecord::decode(value) else { return };
     if let Ok(written) = record.encode() {
         let again = VersionedRecord::decode(written.clone()).expect("what was written can be read");
         assert_eq!(again.encode().expect("what was read can be written"), written);
     }
+
     let mut image = MetadataImage::default();
     let before = image.clone();
     if image.apply(&record.record).is_err() {

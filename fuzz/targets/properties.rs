@@ -1,5 +1,5 @@
-//! `server.properties` and `meta.properties`. Nothing grows beyond twice the file, a node's configuration is
-//! accepted or refused with a reason, and an identity that is written is read back.
+//! Fuzzes `server.properties` and `meta.properties`. Parsed properties must not exceed twice the input size,
+//! a config must either load or be rejected with an error message, and `meta.properties` must round-trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -17,6 +17,7 @@ fuzz_target!(|data: &[u8]| {
         assert!(found.iter().all(|property| !property.key.is_empty()));
         load(&scratch, data);
     }
+
     scratch.file(MetaProperties::FILE, data);
     let read = || MetaProperties::read(&StdDisk, scratch.path());
     if let Ok(Some(identity)) = read() {

@@ -1,4 +1,4 @@
-//! What a client pushes of its metrics. No name in it can break a scrape, or pass for one of the broker's.
+//! Fuzzes client telemetry payloads. No name in them may break a scrape or impersonate a broker metric.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

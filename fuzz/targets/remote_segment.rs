@@ -53,9 +53,11 @@ fn check_metadata(mut data: &[u8]) {
 fn check_indexes(data: &[u8]) {
     let thin = segment_bytes::thin_offset_index(data, 100);
     assert_eq!(segment_bytes::thin_offset_index(&thin, 100), thin);
+
     let [near, far] = [BASE.plus(50), Offset::MAX].map(|it| segment_bytes::position_before(&thin, BASE, it));
     assert!(near <= far);
     assert!(segment_bytes::offset_before_time(data, BASE, TimestampMs(i64::MAX)) >= BASE);
+
     for txn in segment_bytes::aborted_transactions(data).unwrap_or_default() {
         assert!(txn.first_offset <= txn.last_offset && txn.last_stable_offset <= txn.last_offset.plus(1));
     }

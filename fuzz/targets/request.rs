@@ -1,4 +1,4 @@
-//! A frame from a client: header, and the body that key and version promise.
+//! Fuzzes a request frame: the header, and then the body for the header's API key and version.
 #![no_main]
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use ottla_wire::{ApiKey, decode_exact, decode_request_header};
 fuzz_target!(|data: &[u8]| {
     let Ok((header, mut body)) = decode_request_header(Bytes::copy_from_slice(data)) else { return };
     let Ok(key) = ApiKey::try_from(header.request_api_key) else { return };
+
     let schema = Schema::by_name(&format!("{key}Request")).expect("every key has a request");
     let (body, version) = (body.rest(), header.request_api_version);
     if key == ApiKey::WriteTxnMarkers {

@@ -1,4 +1,5 @@
-//! What another broker answers: key and version (a byte each) are known, the body is not to be trusted.
+//! Fuzzes responses from other brokers. The input is the API key and version (one byte each), followed by the
+//! untrusted body.
 #![no_main]
 
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! A snapshot of the metadata log. What is read can be written; that, read again, is written the same. The
-//! first byte has flags: 1 asks for right checksums.
+//! Fuzzes metadata snapshots. A snapshot that parses must produce identical bytes across further write and
+//! read cycles. The first input byte contains flags: 1 repairs the checksums.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -17,11 +17,13 @@ fuzz_target!(|data: &[u8]| {
     if flags & 1 == 1 {
         repair_checksums(&mut data);
     }
+
     let scratch = Scratch::new();
     scratch.file(&ID.file_name(), &data);
     let Ok(first) = read(&scratch) else { return };
     assert_eq!(first.image.provenance.offset, ID.end_offset - 1);
-    // A record that an old metadata.version cannot express is refused.
+
+    // Writing fails if an old metadata.version cannot express a record.
     let Some(written) = write(&scratch, &first) else { return };
     let second = read(&scratch).expect("what was written can be read");
     let again = write(&scratch, &second).expect("what was read can be written");

@@ -1,4 +1,4 @@
-//! Clients that strain a broker while it serves another load: they take much and give little.
+//! Resource-hungry clients that stress a broker while it serves the measured load.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,17 +18,16 @@ use rustix::fs::{Advice, fadvise};
 use crate::connection::Connection;
 use crate::requests::{FETCH, fetch};
 
-/// A version in which requests name topics; later ones give their ids.
+/// A version that identifies topics by name. Later versions use topic IDs.
 const PRODUCE: i16 = 8;
-/// How many batches a large frame has, each for a partition of its own, and the bytes of each. The frame
-/// stays just below the default `socket.request.max.bytes`, and each batch just below the default
-/// `max.message.bytes`.
+/// A large request has one batch for each of this many partitions. It stays just below the default
+/// `socket.request.max.bytes`, and each batch stays just below the default `max.message.bytes`.
 pub(super) const LARGE_PARTITIONS: i32 = 100;
 const LARGE_BATCH: usize = 1_000_000;
-/// Fetches that a slow consumer sends without reading an answer.
+/// The number of fetches that a slow consumer sends without reading a response.
 const UNREAD: usize = 10;
 
-/// Clients that run beside the load, until stopped.
+/// Clients that run alongside the measured load until they are stopped.
 pub(super) struct Strain {
     stop: Arc<AtomicBool>,
     bytes: Arc<AtomicU64>,
@@ -42,12 +41,13 @@ impl Strain {
         Self { stop: Arc::default(), bytes: Arc::default(), threads: Vec::new(), held: Vec::new() }
     }
 
-    /// Adds a client that reads a topic of one partition from its beginning, again and again, at `rate` MB/s
-    /// at the most. Each time, it first drops the partition's files from the page cache.
+    /// Adds a client that repeatedly reads a single-partition topic from the start, at up to `rate` MB/s. It
+    /// evicts the partition's files from the page cache before each pass.
     pub(super) fn cold_reader(mut self, address: SocketAddr, topic: &str, files: PathBuf, rate: f64) -> Self {
         let stop = Arc::clone(&self.stop);
         let bytes = Arc::clone(&self.bytes);
         let topic = topic.to_owned();
+
         self.threads.push(std::thread::spawn(move || {
             let mut connection = Connection::open(address, "cold-reader")?;
             let begun = Instant::now();
@@ -55,6 +55,7 @@ impl Strain {
                 let due = Duration::try_from_secs_f64(read as f64 / rate / 1e6).unwrap_or_default();
                 std::thread::sleep(due.saturating_sub(begun.elapsed()));
             };
+
             while !stop.load(Ordering::Relaxed) {
                 forget(&files)?;
                 read_through(&mut connection, &topic, &stop, &bytes, &pace)?;
@@ -64,7 +65,7 @@ impl Strain {
         self
     }
 
-    /// Adds consumers that each ask for 50 MB ten times and read no answer.
+    /// Adds consumers that each send ten 50 MB fetches and never read the responses.
     pub(super) fn slow_consumers(
         mut self,
         address: SocketAddr,
@@ -82,8 +83,8 @@ impl Strain {
         Ok(self)
     }
 
-    /// Adds producers of frames of 100 MB. All send their first frame at once; after that they send `rate`
-    /// MB/s together.
+    /// Adds producers of 100 MB requests. They all send their first request at once, and then continue at a
+    /// combined `rate` MB/s.
     pub(super) fn large_frames(
         mut self,
         address: SocketAddr,
@@ -93,6 +94,7 @@ impl Strain {
     ) -> anyhow::Result<Self> {
         let frame: Arc<[u8]> = large_frame(&Connection::open(address, "large-frames")?, topic)?.into();
         let every = Duration::try_from_secs_f64(f64::from(count) * frame.len() as f64 / rate / 1e6)?;
+
         for _ in 0..count {
             let stop = Arc::clone(&self.stop);
             let bytes = Arc::clone(&self.bytes);
@@ -103,9 +105,11 @@ impl Strain {
                     let begun = Instant::now();
                     connection.send(&frame)?;
                     let answer = connection.receive::<ProduceRequest>(PRODUCE)?;
+
                     let codes = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
                     let refused = codes.map(|partition| partition.error_code).find(|code| *code != 0);
                     anyhow::ensure!(refused.is_none(), "a large frame: error code {refused:?}");
+
                     bytes.fetch_add(frame.len() as u64, Ordering::Relaxed);
                     while begun.elapsed() < every && !stop.load(Ordering::Relaxed) {
                         std::thread::sleep(Duration::from_millis(20));
@@ -114,6 +118,7 @@ impl Strain {
                 Ok(())
             }));
         }
+
         Ok(self)
     }
 
@@ -137,7 +142,6 @@ impl Strain {
     }
 }
 
-/// Drops a partition's files from the page cache.
 fn forget(files: &Path) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(files).with_context(|| files.display().to_string())? {
         let file = std::fs::File::open(entry?.path())?;
@@ -160,6 +164,7 @@ fn read_through(
         let partition = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.context("an answer without a partition")?;
         anyhow::ensure!(partition.error_code == 0, "a cold read: error code {}", partition.error_code);
+
         let Some(Records::Bytes(records)) = partition.records else { return Ok(()) };
         let read = records.len() as u64;
         pace(bytes.fetch_add(read, Ordering::Relaxed) + read);
@@ -171,7 +176,7 @@ fn read_through(
     Ok(())
 }
 
-/// The offset after the last batch; `None` where there is none.
+/// The offset after the last batch, or `None` if there are no batches.
 fn next_offset(records: &Bytes) -> anyhow::Result<Option<i64>> {
     let mut rest = records.as_ref();
     let mut next = None;
@@ -190,6 +195,7 @@ fn large_frame(connection: &Connection, topic: &str) -> anyhow::Result<Vec<u8>> 
         batch.push(Record { timestamp: 0, value, ..Record::default() });
     }
     let batch = batch.build();
+
     let partition = |index| PartitionProduceData {
         index,
         records: Some(Records::Bytes(batch.clone())),

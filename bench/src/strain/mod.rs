@@ -1,5 +1,5 @@
-//! Runs a load at a fixed rate, alone and beside clients that strain the broker. Measures what they cost: the
-//! load in latency, the broker in memory.
+//! The `strain` subcommand: runs a fixed-rate load, alone and alongside clients that stress the broker.
+//! Measures their effect on the load's latency and on the broker's memory usage.
 
 mod loads;
 
@@ -19,12 +19,13 @@ use crate::load::flood::{FloodOptions, flood};
 use crate::load::{self, MB, Outcome, Priority};
 use crate::usage::{self, MemoryPeak};
 
-/// The topic that is read from disk, and the one that large frames are written to.
+/// The topic that is read from disk.
 const COLD: &str = "cold";
+/// The topic that receives the large requests.
 const LARGE: &str = "large";
 /// How long a broker may take to be ready.
 const READY: Duration = Duration::from_secs(60);
-/// How long the broker has to settle after a strain.
+/// Time for the broker to settle after a scenario.
 const SETTLE: Duration = Duration::from_secs(3);
 
 /// One way to strain a broker.
@@ -97,30 +98,30 @@ pub struct Options {
     pub disk: PathBuf,
 }
 
-/// The results of the load beside one strain.
+/// The results of one scenario.
 #[derive(Debug, Clone, Serialize)]
 pub struct Measured {
-    /// What strained the broker.
+    /// The scenario.
     pub with: With,
-    /// The load.
+    /// The outcome of the measured load.
     pub outcome: Outcome,
-    /// The most resident memory of the broker, bytes.
+    /// The broker's peak RSS, in bytes.
     pub resident: u64,
     /// CPU-seconds of the broker.
     pub cpu: f64,
-    /// CPUs that were busy with neither broker nor load nor strain.
+    /// Cores used by processes other than the broker, the load generator and the stress clients.
     pub others: f64,
-    /// Bytes that the strain read and wrote.
+    /// Bytes that the stress clients read and wrote.
     pub strain: u64,
-    /// What the broker used of its limit on memory, if it has one.
+    /// The usage of the broker's cgroup, if it has a memory limit.
     pub group: Option<GroupUsage>,
 }
 
-/// Runs the load beside each strain in turn.
+/// Runs the load once per scenario.
 ///
 /// # Errors
 ///
-/// The broker or a load fails. The kernel may have killed the broker because it reached its limit on memory.
+/// Fails if the broker or a load generator fails, for example because the broker was OOM-killed.
 pub fn run(options: &Options) -> anyhow::Result<Vec<Measured>> {
     descriptors();
     let kind = if options.apache { Kind::Apache } else { Kind::Ottla };
@@ -130,16 +131,19 @@ pub fn run(options: &Options) -> anyhow::Result<Vec<Measured>> {
         ("log.initial.task.delay.ms", "1000"),
         ("max.connections", "10000"),
     ];
+
     let mut node = Node::format(kind, home(&options.disk)?, &options.programs, Place::ALONE, &frequent)?;
     node.start_within(None, limit.as_ref())?;
     let mut bench = Bench { options, node, limit: limit.as_ref() };
     bench.prepare()?;
+
     let mut rows = Vec::new();
     for (number, with) in options.with.iter().enumerate() {
         eprintln!("{with:?}");
         rows.push(bench.measured(number, *with).with_context(|| format!("{with:?}"))?);
         std::thread::sleep(SETTLE);
     }
+
     bench.node.stop()?;
     Ok(rows)
 }
@@ -162,7 +166,7 @@ impl Bench<'_> {
         self.options.with.iter().any(|with| *with == which || *with == With::All)
     }
 
-    /// Waits for the broker, makes the topics that the strains read and write, and warms up.
+    /// Waits for the broker, creates the stress clients' topics, and warms up.
     fn prepare(&mut self) -> anyhow::Result<()> {
         let end = Instant::now() + READY;
         while let Err(error) = Connection::open(self.node.address(), "ready") {
@@ -170,6 +174,7 @@ impl Bench<'_> {
             anyhow::ensure!(Instant::now() < end, "not ready in time: {error:#}");
             std::thread::sleep(Duration::from_millis(50));
         }
+
         if self.uses(With::ColdReader) || self.uses(With::SlowConsumers) {
             self.fill()?;
         }
@@ -182,6 +187,7 @@ impl Bench<'_> {
                 configs: bounded.iter().filter_map(|pair| crate::client::pair(pair).ok()).collect(),
             })?;
         }
+
         self.pour("warm-up", (self.options.seconds / 4.0).max(3.0)).map(|_| ())
     }
 
@@ -207,6 +213,7 @@ impl Bench<'_> {
             megabytes: Some(self.options.cold),
             topic_exists: false,
         };
+
         let filled = flood(&filling)?;
         anyhow::ensure!(filled.bytes >= self.options.cold * 1_000_000, "only {} bytes in time", filled.bytes);
         Ok(())
@@ -217,6 +224,7 @@ impl Bench<'_> {
         let files = self.node.home().join("data").join(format!("{COLD}-0"));
         let mut strain = Strain::none();
         let any = |which| with == which || with == With::All;
+
         if any(With::ColdReader) {
             strain = strain.cold_reader(address, COLD, files, self.options.cold_rate);
         }
@@ -229,6 +237,7 @@ impl Bench<'_> {
         if any(With::LargeFrames) {
             strain = strain.large_frames(address, LARGE, self.options.large, self.options.large_rate)?;
         }
+
         Ok(strain)
     }
 
@@ -239,14 +248,17 @@ impl Bench<'_> {
         let own = usage::cpu_seconds(std::process::id())?;
         let since = Instant::now();
         let memory = MemoryPeak::follow(vec![pid]);
+
         let strain = self.strain(with)?;
         let outcome = self.pour(&format!("load-{number}"), self.options.seconds);
         let resident = memory.end();
         let group = self.limit.map(MemoryLimit::usage).transpose()?;
         let strain = strain.end().and_then(|bytes| outcome.map(|outcome| (bytes, outcome)));
-        // If the broker has ended, that is the error to report, and not what its clients say.
+
+        // If the broker has exited, report that instead of the resulting client errors.
         let pid = self.node.pid()?;
         let (strain, outcome) = strain?;
+
         let broker = usage::cpu_seconds(pid)? - broker;
         let machine = usage::machine_seconds()? - machine;
         let own = usage::cpu_seconds(std::process::id())? - own;
@@ -285,17 +297,19 @@ impl Bench<'_> {
             "--linger",
             "1",
         ];
+
         let answer = self.node.home().join("load.json");
         let arguments = arguments.map(str::to_owned);
         let child = prepared(&arguments, None)?.stdout(File::create(&answer)?).spawn()?;
         ended(child, Duration::try_from_secs_f64(seconds + 120.0)?)?;
         let outcome = serde_json::from_slice(&std::fs::read(&answer)?)?;
+
         self.target().delete(topic)?;
         Ok(outcome)
     }
 }
 
-/// A table of the results. Ratios are to the first load that ran alone.
+/// Renders the results as a table. Ratios are relative to the first run without other clients.
 #[must_use]
 pub fn table(rows: &[Measured]) -> String {
     let alone = rows.iter().find(|row| row.with == With::Alone).map(|row| row.outcome.latency.p99_ms);
@@ -307,6 +321,7 @@ pub fn table(rows: &[Measured]) -> String {
     text.push_str(if limited { " group's peak MB | page cache MB | killed |\n" } else { "\n" });
     text.push_str(&"|---".repeat(if limited { 14 } else { 11 }));
     text.push_str("|\n");
+
     for row in rows {
         let latency = row.outcome.latency;
         let seconds = row.outcome.rows.len().max(1) as f64;
@@ -331,6 +346,7 @@ pub fn table(rows: &[Measured]) -> String {
         }
         text.push('\n');
     }
+
     text
 }
 

@@ -1,4 +1,4 @@
-//! Reads what a load wrote to the log, from where the load began to the log's end, without a consumer group.
+//! Reads the log back from the run's first offsets to the end, without a consumer group.
 
 use std::time::{Duration, Instant};
 
@@ -11,20 +11,21 @@ use crate::client::{Complaints, assign, watermarks};
 use crate::judge::LogRecord;
 use crate::record;
 
-/// What is still to be read.
+/// Tracks the progress of reading the log.
 pub(super) struct Audit {
     reader: BaseConsumer<Complaints>,
     /// For each partition, the next offset to read and the end.
     left: Vec<(i64, i64)>,
-    /// How many offsets of the load the broker deleted before they were read.
+    /// The number of this run's offsets that the broker deleted before they were read.
     expired: u64,
 }
 
 impl Audit {
-    /// Covers all that lies between `bases` and the present ends.
+    /// Covers the offsets from `bases` to the current end offsets.
     pub(super) fn of(load: &Load, reader: BaseConsumer<Complaints>, bases: &[i64]) -> anyhow::Result<Self> {
         let end = Instant::now() + load.patience();
         let marks = watermarks(&reader, &load.topic, load.partitions, end)?;
+
         let expired = marks
             .iter()
             .zip(bases)
@@ -35,19 +36,22 @@ impl Audit {
         Ok(Self { reader, left, expired })
     }
 
-    /// Reads it all. Returns how many offsets of the load the broker deleted before they were read.
+    /// Passes every record to `on_record`. Returns the number of this run's offsets that the broker had
+    /// already deleted.
     ///
     /// # Errors
     ///
-    /// Where the end is not reached within the load's patience.
+    /// Fails if the step timeout expires before the end is reached.
     pub(super) fn read(mut self, load: &Load, mut found: impl FnMut(LogRecord)) -> anyhow::Result<u64> {
         let from = (0..).zip(&self.left).map(|(partition, (next, _))| (partition, *next));
         assign(&self.reader, &load.topic, from)?;
+
         let end = Instant::now() + load.patience();
         while self.left.iter().any(|(next, end)| next < end) {
             if Instant::now() > end {
                 anyhow::bail!("the log could not be read to its end: {}", self.rest());
             }
+
             match self.reader.poll(Duration::from_millis(100)) {
                 Some(Ok(message)) => {
                     let partition = message.partition();
@@ -59,7 +63,7 @@ impl Audit {
                     }
                 }
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
-                    // The log may end with records that clients are not shown, such as control records.
+                    // The log may end with records that are hidden from consumers, such as control records.
                     let end = self.left.get(usize::try_from(partition)?).map_or(0, |(_, end)| *end);
                     if self.reader.position()?.find_partition(&load.topic, partition).is_some() {
                         self.advance(partition, end);
@@ -68,11 +72,12 @@ impl Audit {
                 Some(Err(_)) | None => {}
             }
         }
+
         Ok(self.expired)
     }
 
-    /// Moves a partition on to `next`. Returns false where it had come so far already, or where `next` lies
-    /// beyond the end.
+    /// Advances a partition's position to `next`. Returns false if it has already reached `next`, or if
+    /// `next` is past the end.
     fn advance(&mut self, partition: i32, next: i64) -> bool {
         let slot = usize::try_from(partition).ok().and_then(|partition| self.left.get_mut(partition));
         match slot {

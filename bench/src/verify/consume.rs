@@ -1,4 +1,4 @@
-//! A consumer group as applications have it, which commits once a second. It notes what it is given.
+//! A typical consumer group that auto-commits every second. It tracks every record that it receives.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,10 +16,10 @@ use crate::client::Complaints;
 use crate::judge::Deliveries;
 use crate::record;
 
-/// A consumer that is given nothing for so long is replaced.
+/// A consumer that receives nothing for this long is replaced.
 const STUCK: Duration = Duration::from_secs(30);
 
-/// One group at work.
+/// A running consumer group.
 pub(super) struct Group {
     deliveries: Arc<Mutex<Deliveries>>,
     threads: Vec<JoinHandle<()>>,
@@ -29,6 +29,7 @@ impl Group {
     pub(super) fn start(load: &Arc<Load>, index: u32, bases: &[i64]) -> anyhow::Result<Self> {
         let name = format!("verify-{}-{index}", load.run);
         let deliveries = Arc::new(Mutex::new(Deliveries::new(name.clone(), load.run, bases)));
+
         let threads = (0..load.options.consumers)
             .map(|consumer| {
                 let client = client(load, &name, consumer)?;
@@ -43,8 +44,8 @@ impl Group {
         Ok(Self { deliveries, threads })
     }
 
-    /// Waits for the consumers to end and returns what the group was given. They end once [`Load::consuming`]
-    /// is cleared.
+    /// Joins the consumer threads and returns the group's deliveries. The threads exit once
+    /// [`Load::consuming`] is cleared.
     pub(super) fn finish(self) -> Deliveries {
         for thread in self.threads {
             let _ = thread.join();
@@ -53,9 +54,9 @@ impl Group {
     }
 }
 
-/// Waits until every group was given as many records as were acknowledged, and no more come. It stops waiting
-/// for a group that is given nothing for as long as `patience`. A group that goes on has twice as long,
-/// because on a busy machine it is slow and not at fault.
+/// Waits until every group has received `acked` records and deliveries have stopped. Gives up on a group that
+/// stalls for `timeout`. A group that makes progress gets twice as long in total, because it may merely be
+/// slow on a busy host.
 pub(super) fn wait(groups: &[Group], acked: u64, patience: Duration) {
     let bound = Instant::now() + patience * 2;
     for group in groups {
@@ -69,8 +70,9 @@ pub(super) fn wait(groups: &[Group], acked: u64, patience: Duration) {
             }
         }
     }
+
     let end = bound.max(Instant::now() + Duration::from_secs(1));
-    // The log may also have records that were not acknowledged; groups are given them last, if at all.
+    // The log may also contain unacknowledged records, so wait until the counts stop changing.
     let sum = || groups.iter().map(|group| group.deliveries.lock().delivered()).sum::<u64>();
     loop {
         let before = sum();
@@ -90,6 +92,7 @@ fn client(load: &Arc<Load>, group: &str, consumer: u32) -> anyhow::Result<BaseCo
     for (key, value) in &load.options.target.settings {
         config.set(key, value);
     }
+
     BaseConsumer::from_config_and_context(&config, Complaints::of(group.to_owned())).context("consumer")
 }
 
@@ -106,9 +109,10 @@ impl Member {
         if let Err(error) = self.client.subscribe(&[&self.load.topic]) {
             return eprintln!("subscribe: {error}");
         }
+
         let mut given = Instant::now();
         while self.load.consuming.load(Ordering::Relaxed) {
-            // Errors only say that brokers are away, which the client prints anyway.
+            // Poll errors only indicate unreachable brokers, which the client already logs.
             if let Some(Ok(message)) = self.client.poll(Duration::from_millis(100)) {
                 self.given(&message);
                 given = Instant::now();
@@ -119,19 +123,21 @@ impl Member {
                 }
             }
         }
-        // A client that is locked up cannot be closed. The process is about to end anyway.
+
+        // A deadlocked client cannot be closed. The process is about to exit anyway.
         if given.elapsed() > STUCK / 2 {
             std::mem::forget(self.client);
         }
     }
 
-    /// Replaces the client. librdkafka may lock itself up while it forgets a broker (its issue 5476): then it
-    /// sends nothing any more, and cannot be closed.
+    /// librdkafka can deadlock while removing a broker (librdkafka issue 5476). It then sends no more
+    /// requests and cannot be closed.
     fn begin_anew(&mut self) -> anyhow::Result<()> {
         eprintln!("{}-{}: no records for {STUCK:?}, continuing with a new client", self.group, self.consumer);
         let client = client(&self.load, &self.group, self.consumer)?;
         client.subscribe(&[&self.load.topic])?;
-        // Dropping the old client makes it leave the group, but never ends if it is locked up.
+
+        // Dropping the old client leaves the group, but blocks forever if the client is deadlocked.
         let given_up = std::mem::replace(&mut self.client, client);
         std::thread::spawn(move || drop(given_up));
         Ok(())
@@ -142,6 +148,7 @@ impl Member {
         if id.run != self.load.run {
             return;
         }
+
         if self.deliveries.lock().given(message.partition(), message.offset(), id) {
             self.load.series.lock().delivered(self.load.schedule.due(id.number), self.load.now());
         }

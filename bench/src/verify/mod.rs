@@ -1,6 +1,5 @@
-//! Runs a load that shows whether a broker loses anything. Idempotent producers write numbered records at a
-//! set rate with acks=all, and consumer groups read them. In the end the log is read from the load's first
-//! record to its last, and judged.
+//! Verifies that a cluster loses no data. Idempotent producers write numbered records at a fixed rate with
+//! acks=all, while consumer groups read them. Finally, the run's part of the log is read back and checked.
 
 mod audit;
 mod consume;
@@ -23,7 +22,7 @@ use crate::judge::Judge;
 use crate::schedule::Schedule;
 use crate::series::Series;
 
-/// Connections are made before the load begins, so that its first second is like the others.
+/// Time to establish connections, so that they do not skew the load's first second.
 const SET_UP: Duration = Duration::from_secs(1);
 
 /// What to do.
@@ -89,7 +88,7 @@ pub struct Options {
     pub keep: bool,
 }
 
-/// What all threads of a load share.
+/// State shared by all threads of a run.
 struct Load {
     options: Options,
     run: u64,
@@ -101,7 +100,7 @@ struct Load {
     start: Instant,
     series: Mutex<Series>,
     consuming: AtomicBool,
-    /// Whether sending is to stop.
+    /// Set to stop the producers early.
     over: AtomicBool,
     /// Epoch bumps of the producers that have finished.
     epoch_bumps: AtomicU64,
@@ -122,11 +121,12 @@ fn seconds(count: f64) -> Duration {
     Duration::try_from_secs_f64(count).unwrap_or(Duration::ZERO)
 }
 
-/// Runs a load to its end.
+/// Runs the load and verifies the result.
 ///
 /// # Errors
 ///
-/// Where no judgement was possible: no topic, no offsets, a log that cannot be read to its end in time.
+/// Fails if verification is impossible: the topic or its offsets are unavailable, or reading the log times
+/// out.
 pub fn run(options: Options) -> anyhow::Result<Summary> {
     let seed = options.seed.unwrap_or_else(seed_of_the_clock);
     let topic = options.topic.clone().unwrap_or_else(|| format!("verify-{seed}"));
@@ -183,8 +183,8 @@ pub fn run(options: Options) -> anyhow::Result<Summary> {
     Ok(summary)
 }
 
-/// Turns retention by time off, unless it was set: the log must hold all that was acknowledged until it is
-/// read.
+/// Disables time-based retention unless `configs` sets it. Acknowledged records must stay in the log until
+/// they are read back.
 fn kept(configs: &[(String, String)]) -> Vec<(String, String)> {
     let mut kept = vec![("retention.ms".to_owned(), "-1".to_owned())];
     kept.retain(|(key, _)| configs.iter().all(|(given, _)| given != key));
@@ -205,7 +205,7 @@ fn end_with_input(load: &Arc<Load>) {
     });
 }
 
-/// Ends the process if something hangs beyond every bound, so that no caller waits for ever.
+/// Exits the process if the run exceeds all its timeouts, so that callers never hang.
 fn bounded(load: &Arc<Load>) {
     let bound = seconds(load.options.seconds) + load.patience() * 4 + Duration::from_secs(30);
     std::thread::spawn(move || {
@@ -215,11 +215,11 @@ fn bounded(load: &Arc<Load>) {
     });
 }
 
-/// Writes the plot, if one is wanted.
+/// Writes the plot to `file`, if given.
 ///
 /// # Errors
 ///
-/// Where the file cannot be written.
+/// Fails if the file cannot be written.
 pub fn draw(summary: &Summary, file: Option<&std::path::Path>) -> anyhow::Result<()> {
     let Some(file) = file else { return Ok(()) };
     std::fs::write(file, summary.svg()).with_context(|| file.display().to_string())

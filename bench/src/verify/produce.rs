@@ -1,4 +1,4 @@
-//! One idempotent producer. It sends each record when it is due, and notes what becomes of it.
+//! An idempotent producer that sends records on schedule and tracks their delivery reports.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,22 +21,20 @@ use crate::client::Complaints;
 use crate::judge::Ledger;
 use crate::record::{self, Random, RecordId};
 
-/// A producer at work.
 pub(super) struct RunningProducer {
     reports: Arc<DeliveryReports>,
     thread: JoinHandle<()>,
 }
 
-/// What librdkafka's delivery reports say, shared with the thread that sends.
+/// State shared between librdkafka's callbacks and the sender thread.
 struct DeliveryReports {
     load: Arc<Load>,
     ledger: Mutex<Ledger>,
     complaints: Complaints,
-    /// Why records failed. These have a bound of their own: the errors of brokers that are away must not use
-    /// it up.
+    /// Logs failed records. It has a separate limit, so that connection errors cannot suppress them.
     failures: Complaints,
-    /// The latest epoch of each id that the producer has had. librdkafka's own `epoch_cnt` leaves out the
-    /// bumps that it makes without asking a broker.
+    /// The latest epoch of each producer ID. librdkafka's `epoch_cnt` omits the bumps that it performs
+    /// locally.
     epochs: Mutex<HashMap<i64, u64>>,
     new_statistics: Condvar,
 }
@@ -70,6 +68,7 @@ impl ProducerContext for ReportingContext {
         let reports = &self.0;
         let number = number as u64;
         let now = reports.load.now();
+
         match result {
             Ok(message) => {
                 reports.ledger.lock().acked(number, message.offset());
@@ -81,7 +80,7 @@ impl ProducerContext for ReportingContext {
 }
 
 impl DeliveryReports {
-    /// Waits for the next statistics, so that a bump just before the last record counts.
+    /// Waits for the next statistics callback, so that a bump just before the last record is counted.
     fn count_epoch_bumps(&self) {
         let mut epochs = self.epochs.lock();
         self.new_statistics.wait_for(&mut epochs, self.load.patience());
@@ -107,6 +106,7 @@ impl RunningProducer {
             new_statistics: Condvar::new(),
         });
         let client = client(load, &reports, producer)?;
+
         let shared = Arc::clone(&reports);
         let thread = std::thread::Builder::new()
             .name(format!("producer {producer}"))
@@ -114,7 +114,7 @@ impl RunningProducer {
         Ok(Self { reports: shared, thread })
     }
 
-    /// Waits until every record is acknowledged or given up, within the bounds of the load.
+    /// Waits until every record is acknowledged or has failed, or until the run's deadline.
     pub(super) fn finish(self) -> anyhow::Result<Ledger> {
         self.thread.join().map_err(|_| anyhow::anyhow!("a producer's thread panicked"))?;
         let producer = self.reports.ledger.lock().producer();
@@ -129,21 +129,22 @@ fn client(load: &Arc<Load>, reports: &Arc<DeliveryReports>, producer: u32) -> an
     config.set("enable.idempotence", "true").set("acks", "all");
     config.set("compression.type", &load.options.compression);
     config.set("linger.ms", load.options.linger.to_string());
-    // Nothing is given up before the load's own patience ends.
+    // Records must not expire before the run's own deadline.
     config.set("message.timeout.ms", seconds(patience).as_millis().to_string());
     config.set("retry.backoff.ms", "50").set("retry.backoff.max.ms", "500");
     for (key, value) in &load.options.target.settings {
         config.set(key, value);
     }
     config.set("statistics.interval.ms", "1000");
+
     let client = Client::from_config_and_context(&config, ReportingContext(Arc::clone(reports)))
         .context("producer")?;
-    // This connects. If it fails, sending will report it.
+    // Connect now. A failure will surface when sending.
     let _ = client.client().fetch_metadata(Some(&load.topic), Duration::from_secs(1));
     Ok(client)
 }
 
-/// The thread that sends.
+/// The state of the sender thread.
 struct Sender {
     reports: Arc<DeliveryReports>,
     client: Client,
@@ -157,14 +158,17 @@ impl Sender {
         let mut random = Random::new(load.run ^ (u64::from(self.producer) << 32));
         let mut value = Vec::new();
         let size = usize::try_from(load.options.size).unwrap_or(record::HEADER);
+
         for number in 0..load.count {
             let partition = i32::try_from(random.below(load.partitions.unsigned_abs())).unwrap_or(0);
             record::write(RecordId { run: load.run, producer: self.producer, number }, size, &mut value);
+
             let due = load.schedule.due(number);
             wait_until(load.start + Duration::from_nanos(due));
             if load.over.load(Ordering::Relaxed) {
                 break;
             }
+
             self.reports.ledger.lock().sent(partition);
             load.series.lock().sent(partition, due);
             if let Err(error) = self.send(&value, partition, number, end) {
@@ -174,18 +178,20 @@ impl Sender {
                 break;
             }
         }
+
         if let Err(error) = self.client.flush(end.saturating_duration_since(Instant::now())) {
             self.reports.complaints.say(&format!("flush: {error}"));
         }
         self.reports.count_epoch_bumps();
     }
 
-    /// Hands a record over; where the client's queue is full, waits for room.
+    /// Enqueues a record. While the client's queue is full, retries until `deadline`.
     fn send(&self, value: &[u8], partition: i32, number: u64, end: Instant) -> Result<(), KafkaError> {
         let opaque = usize::try_from(number).unwrap_or(usize::MAX);
         let mut record = BaseRecord::<(), [u8], usize>::with_opaque_to(&self.reports.load.topic, opaque)
             .partition(partition)
             .payload(value);
+
         loop {
             match self.client.send(record) {
                 Ok(()) => return Ok(()),

@@ -12,26 +12,27 @@ use crate::series::{LongestGaps, Percentiles, Row};
 /// The results of a load.
 #[derive(Debug, Clone, Serialize)]
 pub struct Summary {
-    /// Whether the log is as promised, and no more records failed than were allowed.
+    /// Whether the verification passed, with no more failed sends than allowed.
     pub good: bool,
-    /// The seed, with which the load can be repeated.
+    /// The seed that reproduces the run.
     pub seed: u64,
-    /// The topic that it wrote to.
+    /// The topic that the run wrote to.
     pub topic: String,
-    /// Counts of records, and the faults.
+    /// Record counts and violations.
     #[serde(flatten)]
     pub verdict: Verdict,
-    /// How many offsets of the load the broker deleted before they were read.
+    /// The number of this run's offsets that the broker deleted before they were read.
     pub expired: u64,
-    /// How often a producer took a new epoch. A broker cannot detect a batch that is resent under one.
+    /// The number of producer epoch bumps. A broker cannot deduplicate a batch that is resent with a new
+    /// epoch.
     pub epoch_bumps: u64,
-    /// From when a record was due to its acknowledgement.
+    /// Latency from a record's scheduled send to its acknowledgment.
     pub latency: Percentiles,
-    /// From when a record was due to its first delivery to each group.
+    /// Latency from a record's scheduled send to its first delivery to each group.
     pub end_to_end: Percentiles,
-    /// The longest times without an acknowledgement.
+    /// The longest intervals without an acknowledgment.
     pub longest_gap: LongestGaps,
-    /// What happened in each second.
+    /// Per-second statistics.
     pub seconds: Vec<Row>,
 }
 
@@ -54,7 +55,7 @@ impl Summary {
         }
     }
 
-    /// Records and latencies by second.
+    /// Plots record counts and latencies per second.
     #[must_use]
     pub fn svg(&self) -> String {
         let line = |name: &str, of: fn(&Row) -> f64| Line {
@@ -69,6 +70,7 @@ impl Summary {
         ];
         let latencies =
             vec![line("p50", |row| row.p50_ms), line("p99", |row| row.p99_ms), line("max", |row| row.max_ms)];
+
         let panel = |title: &str, logarithmic, lines| Panel {
             title: title.to_owned(),
             x: "seconds".to_owned(),
@@ -77,6 +79,7 @@ impl Summary {
             scatter: false,
             lines,
         };
+
         let log = &self.verdict.log;
         let title = format!(
             "{} of {} acknowledged; {} lost, {} duplicated, {} reordered, {} failed; longest gap {:.0} ms",
@@ -88,6 +91,7 @@ impl Summary {
             self.verdict.failed,
             self.longest_gap.all_ms
         );
+
         plot::page(
             &title,
             &[

@@ -53,7 +53,7 @@ pub struct Row {
 
 /// Percentiles in milliseconds.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "percentiles name themselves")]
+#[expect(missing_docs, reason = "the field names are self-explanatory")]
 pub struct Percentiles {
     pub p50_ms: f64,
     pub p99_ms: f64,
@@ -247,7 +247,7 @@ mod tests {
     const MS: u64 = 1_000_000;
 
     #[test]
-    fn a_second_has_the_latency_of_what_was_due_in_it_and_the_count_of_what_came_in_it() {
+    fn latency_is_bucketed_by_send_time_and_acks_by_arrival_time() {
         let mut series = Series::new(1, Duration::ZERO);
         series.sent(0, 900 * MS);
         series.acked(0, 900 * MS, 1900 * MS);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_gap_is_between_acknowledgements_and_by_partition_only_while_it_owes_one() {
+    fn a_partition_gap_counts_only_while_a_record_is_outstanding() {
         let mut series = Series::new(2, Duration::ZERO);
         for (due, now) in [(0, 10), (10, 20), (20, 320), (320, 330)] {
             series.sent(0, due * MS);

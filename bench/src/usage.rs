@@ -69,19 +69,19 @@ impl MemoryPeak {
     #[must_use]
     pub fn follow(pids: Vec<u32>) -> Self {
         let peak = Arc::new(AtomicU64::new(0));
-        let over = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::new(AtomicBool::new(false));
 
-        let noted = Arc::clone(&peak);
-        let ended = Arc::clone(&over);
+        let thread_peak = Arc::clone(&peak);
+        let thread_stopped = Arc::clone(&stopped);
         let thread = std::thread::spawn(move || {
-            while !ended.load(Ordering::Relaxed) {
-                let all = pids.iter().map(|pid| resident(*pid).unwrap_or(0)).sum();
-                noted.fetch_max(all, Ordering::Relaxed);
+            while !thread_stopped.load(Ordering::Relaxed) {
+                let total = pids.iter().map(|pid| resident(*pid).unwrap_or(0)).sum();
+                thread_peak.fetch_max(total, Ordering::Relaxed);
                 std::thread::sleep(EVERY);
             }
         });
 
-        Self { peak, over, thread }
+        Self { peak, over: stopped, thread }
     }
 
     /// Stops sampling and returns the peak in bytes.
@@ -125,19 +125,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ticks_are_found_behind_any_name() {
+    fn parses_ticks_regardless_of_the_process_name() {
         let stat = "77 (a) b) c) S 1 77 77 0 -1 4194560 1 2 3 4 150 25 8 9 20 0 12 0 1";
         assert_eq!(ticks_of(stat), Some(175));
         assert_eq!(ticks_of("77 (a"), None);
     }
 
     #[test]
-    fn idle_and_waiting_are_not_busy() {
+    fn idle_and_iowait_are_not_busy() {
         assert_eq!(busy_of("cpu  1 2 3 1000 1000 4 5 6 0 0\ncpu0 9 9 9"), Some(21));
     }
 
     #[test]
-    fn this_process_has_used_something() {
+    fn reports_the_usage_of_this_process() {
         let pid = std::process::id();
         assert!(resident(pid).unwrap() > 100_000);
         assert!(cpu_seconds(pid).unwrap() <= machine_seconds().unwrap());

@@ -21,7 +21,7 @@ pub fn check(schema: &Schema, body: Bytes, version: i16) {
     let bound = MEMORY_BASE + MEMORY_PER_BYTE * len;
 
     assert!(memory.bytes_max <= bound, "{} version {version}: {memory:?} for {len} bytes", schema.name);
-    assert!(schema.settles(body, version), "{} version {version} does not settle", schema.name);
+    assert!(schema.settles(body, version), "{} version {version} does not round-trip", schema.name);
 }
 
 /// Recomputes every batch's CRC, so that the fuzzer reaches the code after the CRC check.
@@ -46,7 +46,7 @@ pub fn read(records: &Records) -> Bytes {
         Records::Bytes(bytes) => bytes.clone(),
         Records::Region(region) => {
             let mut bytes = vec![0; region.len];
-            region.file.read_exact_at(&mut bytes, region.position).expect("the file is as long as it was");
+            region.file.read_exact_at(&mut bytes, region.position).expect("the file was not truncated");
             bytes.into()
         }
     }

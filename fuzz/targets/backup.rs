@@ -31,7 +31,7 @@ fuzz_target!(|data: &[u8]| {
     drop(decode::<TopicRestored>("input", &framed));
     drop(decode::<RestoreDetails>("input", &framed));
     drop(decode::<PackId>("input", &framed));
-    drop(decode("input", &framed).map(|it: RestorePlan| it.bytes()));
+    drop(decode("input", &framed).map(|plan: RestorePlan| plan.bytes()));
     let mut catalog: Catalog = decode("input", &framed).unwrap_or_default();
     drop(decode("input", &framed).map(|point| catalog.apply(&point)));
     assert_eq!(decode("catalog", &encode(&catalog)), Ok(catalog));

@@ -84,24 +84,24 @@ fn append(data: Bytes) {
 
     let mut log = open();
     let Ok(appended) = log.append_as_leader(data, LeaderEpoch(3), Origin::Client, NOW) else {
-        assert_eq!(log.end_offset(), Offset(0), "what is refused leaves nothing");
+        assert_eq!(log.end_offset(), Offset(0), "a rejected append leaves the log empty");
         return;
     };
     assert_eq!((appended.base_offset, log.end_offset().0), (Offset(0), appended.last_offset.0 + 1));
 
     let read = |log: &Log| {
-        let slice = log.read(Offset(0), usize::MAX, Offset::MAX, true).expect("it can be read");
+        let slice = log.read(Offset(0), usize::MAX, Offset::MAX, true).expect("the log is readable");
         ottla_fuzz::read(&slice.records)
     };
     let written = read(&log);
     for batch in batches(&written) {
-        let batch = batch.expect("a whole batch");
-        batch.verify_crc().expect("a right checksum");
+        let batch = batch.expect("a complete batch");
+        batch.verify_crc().expect("a valid checksum");
         assert_eq!(batch.header.partition_leader_epoch, 3);
     }
 
     drop(log);
     let log = open();
-    assert_eq!(log.end_offset().0, appended.last_offset.0 + 1, "recovery keeps it");
+    assert_eq!(log.end_offset().0, appended.last_offset.0 + 1, "recovery keeps the batch");
     assert_eq!(read(&log), written);
 }

@@ -12,7 +12,7 @@ fuzz_target!(|data: &[u8]| {
     let input = Input { name: "input".to_owned(), bytes: data.to_vec(), from_directory: false };
     let Ok(conversion) = convert(&[input], &Options::default()) else { return };
     assert!(conversion.errors() == 0 || conversion.resources.is_empty());
-    assert!(conversion.report().chars().all(|it| it == '\n' || !it.is_control()));
+    assert!(conversion.report().chars().all(|character| character == '\n' || !character.is_control()));
     let yaml = conversion.yaml();
     if yaml.lines().all(|line| line.len() < MAX_LINE) {
         let read = |text| serde_yaml::from_str::<Value>(text).expect("the output is YAML");

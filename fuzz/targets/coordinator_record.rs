@@ -36,7 +36,7 @@ fuzz_target!(|data: &[u8]| {
             && let Ok((key, value)) = record.encode()
         {
             assert_eq!(
-                TransactionRecord::decode(key, value).expect("what was written can be read"),
+                TransactionRecord::decode(key, value).expect("an encoded record decodes"),
                 Some(record)
             );
         }
@@ -44,12 +44,12 @@ fuzz_target!(|data: &[u8]| {
         if let Ok(Some(record)) = ShareState::decode(key.clone(), value.clone())
             && let Ok((key, value)) = ShareState::encode(&record)
         {
-            assert_eq!(ShareState::decode(key, value).expect("what was written can be read"), Some(record));
+            assert_eq!(ShareState::decode(key, value).expect("an encoded record decodes"), Some(record));
         }
 
         let Ok(Some(record)) = GroupRecord::decode(key.clone(), value) else { continue };
         if let Ok((key, value)) = record.encode() {
-            assert_eq!(GroupRecord::decode(key, value).expect("what was written can be read"), Some(record));
+            assert_eq!(GroupRecord::decode(key, value).expect("an encoded record decodes"), Some(record));
         }
     }
 });

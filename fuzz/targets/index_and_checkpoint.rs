@@ -66,12 +66,12 @@ fuzz_target!(|data: &[u8]| {
     }
 
     log.close_clean(NOW).expect("a recovered log closes");
-    let mut log = open(&dir, true).expect("and opens again");
+    let mut log = open(&dir, true).expect("the log reopens");
     assert_eq!((log.start_offset(), log.end_offset(), log.last_epoch()), (start, end, epoch));
     look(&log, false);
 
     let middle = Offset(start.0 + (end.0 - start.0) / 2);
-    log.truncate_to(middle, NOW).expect("it can be cut");
+    log.truncate_to(middle, NOW).expect("truncation succeeds");
     assert!(log.end_offset() <= middle && log.end_offset() >= start);
 });
 
@@ -84,40 +84,43 @@ fn open(dir: &Path, clean: bool) -> Result<Log, LogError> {
 fn checkpoint(dir: &Path) {
     let file = OffsetCheckpoint::new(Arc::new(StdDisk), dir.join(CHECKPOINT));
     if let Ok(offsets) = file.read() {
-        file.write(&offsets).expect("it can be written");
-        assert_eq!(file.read().expect("it can be read"), offsets);
+        file.write(&offsets).expect("the checkpoint is written");
+        assert_eq!(file.read().expect("the checkpoint parses"), offsets);
     }
 }
 
 /// Reads by offset and by timestamp, with arbitrary index contents. After recovery, batches must be intact
 /// and in order.
-fn look(log: &Log, damaged: bool) {
+fn look(log: &Log, may_be_damaged: bool) {
     assert!(log.start_offset() <= log.end_offset());
 
     let mut offset = log.start_offset();
     while offset < log.end_offset() {
         let slice = match log.read(offset, 1000, Offset::MAX, true) {
             Ok(slice) => slice,
-            Err(_) if damaged => break,
+            Err(_) if may_be_damaged => break,
             Err(error) => panic!("offset {offset}: {error}"),
         };
-        if !damaged {
+        if !may_be_damaged {
             for batch in batches(&ottla_fuzz::read(&slice.records)) {
-                let batch = batch.expect("a whole batch");
-                batch.verify_crc().expect("a right checksum");
+                let batch = batch.expect("a complete batch");
+                batch.verify_crc().expect("a valid checksum");
                 assert!(batch.header.last_offset() < log.end_offset().0);
             }
         }
 
         if slice.next_offset <= offset {
-            assert!(damaged || slice.next_offset == log.end_offset(), "no way on from offset {offset}");
+            assert!(
+                may_be_damaged || slice.next_offset == log.end_offset(),
+                "no progress at offset {offset}"
+            );
             break;
         }
         offset = slice.next_offset;
     }
 
-    for at in [0, 1, 1_000, NOW.0, i64::MAX] {
-        let _ = log.view().offset_for_timestamp(TimestampMs(at));
+    for timestamp in [0, 1, 1_000, NOW.0, i64::MAX] {
+        let _ = log.view().offset_for_timestamp(TimestampMs(timestamp));
     }
     let _ = log.view().offset_of_max_timestamp();
     let _ = log.aborted_transactions(log.start_offset(), Offset::MAX);

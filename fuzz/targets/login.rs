@@ -38,7 +38,10 @@ fuzz_target!(|data: &[u8]| {
 
         let text = String::from_utf8_lossy(data);
         drop((subject::of_certificate(data), subject::respelled(&text), read_truststore(data, None)));
-        drop((jaas::parse_sections(&text), MappingRules::parse(&text).map(|it| it.apply("CN=ada,O=Shop"))));
+        drop((
+            jaas::parse_sections(&text),
+            MappingRules::parse(&text).map(|rules| rules.apply("CN=ada,O=Shop")),
+        ));
         if let Err(reason) = read_keystore(data, Some("changeit"), None) {
             assert!(!reason.to_string().is_empty());
         }
@@ -49,7 +52,7 @@ fuzz_target!(|data: &[u8]| {
     for message in data.split(|byte| *byte == b'\n') {
         match exchange.take(message, &Unknown) {
             Ok(Step::Challenge(_)) => {}
-            Ok(Step::Authenticated(user, _)) => panic!("{user:?} is let in"),
+            Ok(Step::Authenticated(user, _)) => panic!("{user:?} was authenticated"),
             Ok(Step::Check(bearer)) => assert!(KeySet::read(KEYS).unwrap().verify(&bearer.token.0).is_err()),
             Err(reason) => return assert!(!reason.to_string().is_empty()),
         }

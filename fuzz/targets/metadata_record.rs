@@ -19,13 +19,13 @@ fuzz_target!(|data: &[u8]| {
 
     let Ok(record) = VersionedRecord::decode(value) else { return };
     if let Ok(written) = record.encode() {
-        let again = VersionedRecord::decode(written.clone()).expect("what was written can be read");
-        assert_eq!(again.encode().expect("what was read can be written"), written);
+        let again = VersionedRecord::decode(written.clone()).expect("an encoded record decodes");
+        assert_eq!(again.encode().expect("a decoded record encodes"), written);
     }
 
     let mut image = MetadataImage::default();
     let before = image.clone();
     if image.apply(&record.record).is_err() {
-        assert!(image == before, "a record that does not fit changes nothing");
+        assert!(image == before, "a rejected record leaves the image unchanged");
     }
 });

@@ -21,8 +21,8 @@ fuzz_target!(|data: &[u8]| {
     scratch.file(MetaProperties::FILE, data);
     let read = || MetaProperties::read(&StdDisk, scratch.path());
     if let Ok(Some(identity)) = read() {
-        identity.write(&StdDisk, scratch.path()).expect("it can be written");
-        let again = read().expect("what was written can be read").expect("the file is there");
+        identity.write(&StdDisk, scratch.path()).expect("meta.properties is written");
+        let again = read().expect("the written file parses").expect("the file is there");
         assert_eq!(again, identity);
     }
 });

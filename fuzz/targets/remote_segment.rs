@@ -38,7 +38,8 @@ fn check_metadata(mut data: &[u8]) {
     }
     for segment in remote.all() {
         assert!(!segment.offsets.is_empty() && remote.get(segment.id) == Some(segment));
-        let has_prefix = SegmentKeys::of("prefix/", segment).is_ok_and(|it| it.log.starts_with("prefix/"));
+        let has_prefix =
+            SegmentKeys::of("prefix/", segment).is_ok_and(|keys| keys.log.starts_with("prefix/"));
         assert!(has_prefix || segment.custom_metadata.is_some());
 
         let offset = segment.offsets.start;
@@ -46,7 +47,7 @@ fn check_metadata(mut data: &[u8]) {
         let epochs = segment.epochs.clone();
         let lineage = Lineage { start: Offset::ZERO, local_start: end, end, epochs, generation: 0 };
         assert!(remote.find(&lineage, offset).is_none_or(|(found, _)| found.offsets.contains(&offset)));
-        assert!(remote.missing_epochs(&lineage).is_sorted_by_key(|it| (it.epoch, it.start)));
+        assert!(remote.missing_epochs(&lineage).is_sorted_by_key(|entry| (entry.epoch, entry.start)));
     }
 }
 
@@ -54,20 +55,23 @@ fn check_indexes(data: &[u8]) {
     let thin = segment_bytes::thin_offset_index(data, 100);
     assert_eq!(segment_bytes::thin_offset_index(&thin, 100), thin);
 
-    let [near, far] = [BASE.plus(50), Offset::MAX].map(|it| segment_bytes::position_before(&thin, BASE, it));
+    let [near, far] =
+        [BASE.plus(50), Offset::MAX].map(|offset| segment_bytes::position_before(&thin, BASE, offset));
     assert!(near <= far);
     assert!(segment_bytes::offset_before_time(data, BASE, TimestampMs(i64::MAX)) >= BASE);
 
     for txn in segment_bytes::aborted_transactions(data).unwrap_or_default() {
         assert!(txn.first_offset <= txn.last_offset && txn.last_stable_offset <= txn.last_offset.plus(1));
     }
-    assert!(segment_bytes::leader_epochs(data).is_none_or(|all| all.is_sorted_by_key(|it| it.start)));
+    assert!(segment_bytes::leader_epochs(data).is_none_or(|all| all.is_sorted_by_key(|entry| entry.start)));
     let _ = segment_bytes::is_producer_snapshot(data);
 }
 
 fn check_batch(data: &[u8]) {
     let Ok(batch) = Batch::parse(&Bytes::copy_from_slice(data)) else { return };
-    if let Ok(Some(found)) = segment_bytes::find_record(&batch, BASE, MAX_DECOMPRESSED, |it| it.0 % 8 == 0) {
+    if let Ok(Some(found)) =
+        segment_bytes::find_record(&batch, BASE, MAX_DECOMPRESSED, |timestamp| timestamp.0 % 8 == 0)
+    {
         assert!(found.offset >= BASE && found.timestamp.0 % 8 == 0);
     }
 }

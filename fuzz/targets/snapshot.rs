@@ -25,9 +25,9 @@ fuzz_target!(|data: &[u8]| {
 
     // Writing fails if an old metadata.version cannot express a record.
     let Some(written) = write(&scratch, &first) else { return };
-    let second = read(&scratch).expect("what was written can be read");
-    let again = write(&scratch, &second).expect("what was read can be written");
-    assert!(written == again, "a snapshot of a snapshot is another one");
+    let second = read(&scratch).expect("a written snapshot parses");
+    let again = write(&scratch, &second).expect("a parsed snapshot can be written");
+    assert!(written == again, "the snapshot changed in a round trip");
 });
 
 fn read(scratch: &Scratch) -> Result<Snapshot, snapshot::SnapshotError> {

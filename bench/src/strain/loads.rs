@@ -43,21 +43,27 @@ impl Strain {
 
     /// Adds a client that repeatedly reads a single-partition topic from the start, at up to `rate` MB/s. It
     /// evicts the partition's files from the page cache before each pass.
-    pub(super) fn cold_reader(mut self, address: SocketAddr, topic: &str, files: PathBuf, rate: f64) -> Self {
+    pub(super) fn cold_reader(
+        mut self,
+        address: SocketAddr,
+        topic: &str,
+        partition_dir: PathBuf,
+        rate: f64,
+    ) -> Self {
         let stop = Arc::clone(&self.stop);
         let bytes = Arc::clone(&self.bytes);
         let topic = topic.to_owned();
 
         self.threads.push(std::thread::spawn(move || {
             let mut connection = Connection::open(address, "cold-reader")?;
-            let begun = Instant::now();
+            let start = Instant::now();
             let pace = |read: u64| {
                 let due = Duration::try_from_secs_f64(read as f64 / rate / 1e6).unwrap_or_default();
-                std::thread::sleep(due.saturating_sub(begun.elapsed()));
+                std::thread::sleep(due.saturating_sub(start.elapsed()));
             };
 
             while !stop.load(Ordering::Relaxed) {
-                forget(&files)?;
+                forget(&partition_dir)?;
                 read_through(&mut connection, &topic, &stop, &bytes, &pace)?;
             }
             Ok(())
@@ -93,7 +99,7 @@ impl Strain {
         rate: f64,
     ) -> anyhow::Result<Self> {
         let frame: Arc<[u8]> = large_frame(&Connection::open(address, "large-frames")?, topic)?.into();
-        let every = Duration::try_from_secs_f64(f64::from(count) * frame.len() as f64 / rate / 1e6)?;
+        let interval = Duration::try_from_secs_f64(f64::from(count) * frame.len() as f64 / rate / 1e6)?;
 
         for _ in 0..count {
             let stop = Arc::clone(&self.stop);
@@ -102,16 +108,16 @@ impl Strain {
             self.threads.push(std::thread::spawn(move || {
                 let mut connection = Connection::open(address, "large-frames")?;
                 while !stop.load(Ordering::Relaxed) {
-                    let begun = Instant::now();
+                    let start = Instant::now();
                     connection.send(&frame)?;
-                    let answer = connection.receive::<ProduceRequest>(PRODUCE)?;
+                    let response = connection.receive::<ProduceRequest>(PRODUCE)?;
 
-                    let codes = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
-                    let refused = codes.map(|partition| partition.error_code).find(|code| *code != 0);
-                    anyhow::ensure!(refused.is_none(), "a large frame: error code {refused:?}");
+                    let codes = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+                    let error_code = codes.map(|partition| partition.error_code).find(|code| *code != 0);
+                    anyhow::ensure!(error_code.is_none(), "a large frame: error code {error_code:?}");
 
                     bytes.fetch_add(frame.len() as u64, Ordering::Relaxed);
-                    while begun.elapsed() < every && !stop.load(Ordering::Relaxed) {
+                    while start.elapsed() < interval && !stop.load(Ordering::Relaxed) {
                         std::thread::sleep(Duration::from_millis(20));
                     }
                 }
@@ -142,8 +148,8 @@ impl Strain {
     }
 }
 
-fn forget(files: &Path) -> anyhow::Result<()> {
-    for entry in std::fs::read_dir(files).with_context(|| files.display().to_string())? {
+fn forget(partition_dir: &Path) -> anyhow::Result<()> {
+    for entry in std::fs::read_dir(partition_dir).with_context(|| partition_dir.display().to_string())? {
         let file = std::fs::File::open(entry?.path())?;
         file.sync_data()?;
         fadvise(&file, 0, None, Advice::DontNeed)?;
@@ -160,8 +166,8 @@ fn read_through(
 ) -> anyhow::Result<()> {
     let mut offset = 0;
     while !stop.load(Ordering::Relaxed) {
-        let answer = connection.call(&fetch(topic, offset, 4_000_000), FETCH)?;
-        let partition = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        let response = connection.call(&fetch(topic, offset, 4_000_000), FETCH)?;
+        let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.context("an answer without a partition")?;
         anyhow::ensure!(partition.error_code == 0, "a cold read: error code {}", partition.error_code);
 

@@ -126,21 +126,21 @@ pub fn run(options: &Options) -> anyhow::Result<Vec<Measured>> {
     descriptors();
     let kind = if options.apache { Kind::Apache } else { Kind::Ottla };
     let limit = options.memory.map(|mib| MemoryLimit::new(mib << 20)).transpose()?;
-    let frequent = [
+    let properties = [
         ("log.retention.check.interval.ms", "1000"),
         ("log.initial.task.delay.ms", "1000"),
         ("max.connections", "10000"),
     ];
 
-    let mut node = Node::format(kind, home(&options.disk)?, &options.programs, Place::ALONE, &frequent)?;
+    let mut node = Node::format(kind, home(&options.disk)?, &options.programs, Place::ALONE, &properties)?;
     node.start_within(None, limit.as_ref())?;
     let mut bench = Bench { options, node, limit: limit.as_ref() };
     bench.prepare()?;
 
     let mut rows = Vec::new();
-    for (number, with) in options.with.iter().enumerate() {
-        eprintln!("{with:?}");
-        rows.push(bench.measured(number, *with).with_context(|| format!("{with:?}"))?);
+    for (number, scenario) in options.with.iter().enumerate() {
+        eprintln!("{scenario:?}");
+        rows.push(bench.measured(number, *scenario).with_context(|| format!("{scenario:?}"))?);
         std::thread::sleep(SETTLE);
     }
 
@@ -162,16 +162,16 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    fn uses(&self, which: With) -> bool {
-        self.options.with.iter().any(|with| *with == which || *with == With::All)
+    fn uses(&self, scenario: With) -> bool {
+        self.options.with.iter().any(|selected| *selected == scenario || *selected == With::All)
     }
 
     /// Waits for the broker, creates the stress clients' topics, and warms up.
     fn prepare(&mut self) -> anyhow::Result<()> {
-        let end = Instant::now() + READY;
+        let deadline = Instant::now() + READY;
         while let Err(error) = Connection::open(self.node.address(), "ready") {
             self.node.pid()?;
-            anyhow::ensure!(Instant::now() < end, "not ready in time: {error:#}");
+            anyhow::ensure!(Instant::now() < deadline, "not ready in time: {error:#}");
             std::thread::sleep(Duration::from_millis(50));
         }
 
@@ -206,7 +206,7 @@ impl Bench<'_> {
             linger: 0.0,
             priority: Priority::Normal,
         };
-        let filling = FloodOptions {
+        let flood_options = FloodOptions {
             load,
             batch: 65_536,
             connections: 1,
@@ -214,42 +214,46 @@ impl Bench<'_> {
             topic_exists: false,
         };
 
-        let filled = flood(&filling)?;
-        anyhow::ensure!(filled.bytes >= self.options.cold * 1_000_000, "only {} bytes in time", filled.bytes);
+        let outcome = flood(&flood_options)?;
+        anyhow::ensure!(
+            outcome.bytes >= self.options.cold * 1_000_000,
+            "only {} bytes in time",
+            outcome.bytes
+        );
         Ok(())
     }
 
-    fn strain(&self, with: With) -> anyhow::Result<Strain> {
+    fn strain(&self, scenario: With) -> anyhow::Result<Strain> {
         let address = self.node.address();
-        let files = self.node.home().join("data").join(format!("{COLD}-0"));
-        let mut strain = Strain::none();
-        let any = |which| with == which || with == With::All;
+        let partition_dir = self.node.home().join("data").join(format!("{COLD}-0"));
+        let mut clients = Strain::none();
+        let includes = |part| scenario == part || scenario == With::All;
 
-        if any(With::ColdReader) {
-            strain = strain.cold_reader(address, COLD, files, self.options.cold_rate);
+        if includes(With::ColdReader) {
+            clients = clients.cold_reader(address, COLD, partition_dir, self.options.cold_rate);
         }
-        if any(With::SlowConsumers) {
-            strain = strain.slow_consumers(address, COLD, self.options.slow)?;
+        if includes(With::SlowConsumers) {
+            clients = clients.slow_consumers(address, COLD, self.options.slow)?;
         }
-        if any(With::Idle) {
-            strain = strain.idle(address, self.options.idle)?;
+        if includes(With::Idle) {
+            clients = clients.idle(address, self.options.idle)?;
         }
-        if any(With::LargeFrames) {
-            strain = strain.large_frames(address, LARGE, self.options.large, self.options.large_rate)?;
+        if includes(With::LargeFrames) {
+            clients = clients.large_frames(address, LARGE, self.options.large, self.options.large_rate)?;
         }
 
-        Ok(strain)
+        Ok(clients)
     }
 
-    fn measured(&mut self, number: usize, with: With) -> anyhow::Result<Measured> {
+    fn measured(&mut self, number: usize, scenario: With) -> anyhow::Result<Measured> {
         let pid = self.node.pid()?;
         let broker = usage::cpu_seconds(pid)?;
         let machine = usage::machine_seconds()?;
-        let own = usage::cpu_seconds(std::process::id())?;
+        let own_cpu = usage::cpu_seconds(std::process::id())?;
         let since = Instant::now();
         let memory = MemoryPeak::follow(vec![pid]);
 
-        let strain = self.strain(with)?;
+        let strain = self.strain(scenario)?;
         let outcome = self.pour(&format!("load-{number}"), self.options.seconds);
         let resident = memory.end();
         let group = self.limit.map(MemoryLimit::usage).transpose()?;
@@ -261,9 +265,9 @@ impl Bench<'_> {
 
         let broker = usage::cpu_seconds(pid)? - broker;
         let machine = usage::machine_seconds()? - machine;
-        let own = usage::cpu_seconds(std::process::id())? - own;
-        let others = (machine - broker - own - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
-        Ok(Measured { with, outcome, resident, cpu: broker, others, strain, group })
+        let own_cpu = usage::cpu_seconds(std::process::id())? - own_cpu;
+        let others = (machine - broker - own_cpu - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
+        Ok(Measured { with: scenario, outcome, resident, cpu: broker, others, strain, group })
     }
 
     fn target(&self) -> Target {
@@ -298,11 +302,11 @@ impl Bench<'_> {
             "1",
         ];
 
-        let answer = self.node.home().join("load.json");
+        let output_file = self.node.home().join("load.json");
         let arguments = arguments.map(str::to_owned);
-        let child = prepared(&arguments, None)?.stdout(File::create(&answer)?).spawn()?;
+        let child = prepared(&arguments, None)?.stdout(File::create(&output_file)?).spawn()?;
         ended(child, Duration::try_from_secs_f64(seconds + 120.0)?)?;
-        let outcome = serde_json::from_slice(&std::fs::read(&answer)?)?;
+        let outcome = serde_json::from_slice(&std::fs::read(&output_file)?)?;
 
         self.target().delete(topic)?;
         Ok(outcome)
@@ -350,8 +354,8 @@ pub fn table(rows: &[Measured]) -> String {
     text
 }
 
-fn name(with: With) -> &'static str {
-    match with {
+fn name(scenario: With) -> &'static str {
+    match scenario {
         With::Alone => "nothing",
         With::ColdReader => "a cold reader",
         With::SlowConsumers => "slow consumers",

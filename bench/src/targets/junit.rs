@@ -38,7 +38,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Measurement>> {
     for entry in std::fs::read_dir(path).with_context(context)? {
         let entry = entry.with_context(context)?;
         let is_directory = entry.file_type().with_context(context)?.is_dir();
-        if is_directory || entry.path().extension().is_some_and(|it| it == "xml") {
+        if is_directory || entry.path().extension().is_some_and(|extension| extension == "xml") {
             measurements.extend(read(&entry.path())?);
         }
     }
@@ -47,13 +47,13 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Measurement>> {
 
 pub(super) fn parse(xml: &str, report: &Path) -> anyhow::Result<Vec<Measurement>> {
     let root: Element = quick_xml::de::from_str(xml)?;
-    let tests = root.testsuite.iter().flat_map(|it| &it.testcase);
-    let properties = tests.flat_map(|it| &it.properties).flat_map(|it| &it.property);
+    let tests = root.testsuite.iter().flat_map(|suite| &suite.testcase);
+    let properties = tests.flat_map(|test| &test.properties).flat_map(|list| &list.property);
 
     properties
-        .filter_map(|it| Some((it.name.strip_prefix("speed.")?, &it.value)))
+        .filter_map(|property| Some((property.name.strip_prefix("speed.")?, &property.value)))
         .map(|(name, text)| {
-            let value = text.parse::<f64>().ok().filter(|it| it.is_finite());
+            let value = text.parse::<f64>().ok().filter(|number| number.is_finite());
             let value = value.with_context(|| format!("{name} is {text:?}, which is not a finite number"))?;
             Ok(Measurement { name: name.to_owned(), value, report: report.to_owned() })
         })

@@ -69,8 +69,8 @@ fn compare<'a>(
 
 fn judge(rows: &[Row<'_>], require_all: bool) -> anyhow::Result<()> {
     let total = rows.len();
-    let missed = rows.iter().filter(|it| it.is_missed()).count();
-    let unmeasured = rows.iter().filter(|it| it.worst.is_none()).count();
+    let missed = rows.iter().filter(|row| row.is_missed()).count();
+    let unmeasured = rows.iter().filter(|row| row.worst.is_none()).count();
 
     ensure!(missed == 0, "{missed} of {total} targets missed");
     ensure!(
@@ -82,13 +82,13 @@ fn judge(rows: &[Row<'_>], require_all: bool) -> anyhow::Result<()> {
 
 impl<'a> Row<'a> {
     fn new(name: &'a str, limit: Limit, measurements: &'a [Measurement]) -> Self {
-        let matching = measurements.iter().filter(|it| it.name == name);
+        let matching = measurements.iter().filter(|measurement| measurement.name == name);
         let worst = matching.min_by(|a, b| limit.margin(a.value).total_cmp(&limit.margin(b.value)));
         Self { name, limit, worst }
     }
 
     fn is_missed(&self) -> bool {
-        self.worst.is_some_and(|it| self.limit.margin(it.value) < 0.0)
+        self.worst.is_some_and(|worst| self.limit.margin(worst.value) < 0.0)
     }
 }
 

@@ -23,17 +23,17 @@ pub(super) struct Audit {
 impl Audit {
     /// Covers the offsets from `bases` to the current end offsets.
     pub(super) fn of(load: &Load, reader: BaseConsumer<Complaints>, bases: &[i64]) -> anyhow::Result<Self> {
-        let end = Instant::now() + load.patience();
-        let marks = watermarks(&reader, &load.topic, load.partitions, end)?;
+        let deadline = Instant::now() + load.patience();
+        let offsets = watermarks(&reader, &load.topic, load.partitions, deadline)?;
 
-        let expired = marks
+        let expired = offsets
             .iter()
             .zip(bases)
             .map(|((start, _), base)| start.saturating_sub(*base).max(0).unsigned_abs())
             .sum();
-        let left =
-            marks.into_iter().zip(bases).map(|((start, next), base)| (start.max(*base), next)).collect();
-        Ok(Self { reader, left, expired })
+        let remaining =
+            offsets.into_iter().zip(bases).map(|((start, next), base)| (start.max(*base), next)).collect();
+        Ok(Self { reader, left: remaining, expired })
     }
 
     /// Passes every record to `on_record`. Returns the number of this run's offsets that the broker had
@@ -42,13 +42,13 @@ impl Audit {
     /// # Errors
     ///
     /// Fails if the step timeout expires before the end is reached.
-    pub(super) fn read(mut self, load: &Load, mut found: impl FnMut(LogRecord)) -> anyhow::Result<u64> {
+    pub(super) fn read(mut self, load: &Load, mut on_record: impl FnMut(LogRecord)) -> anyhow::Result<u64> {
         let from = (0..).zip(&self.left).map(|(partition, (next, _))| (partition, *next));
         assign(&self.reader, &load.topic, from)?;
 
-        let end = Instant::now() + load.patience();
+        let deadline = Instant::now() + load.patience();
         while self.left.iter().any(|(next, end)| next < end) {
-            if Instant::now() > end {
+            if Instant::now() > deadline {
                 anyhow::bail!("the log could not be read to its end: {}", self.rest());
             }
 
@@ -58,8 +58,8 @@ impl Audit {
                     let offset = message.offset();
                     let read = message.payload().and_then(record::read);
                     if self.advance(partition, offset + 1) {
-                        let whole = read.is_some_and(|(_, whole)| whole);
-                        found(LogRecord { partition, offset, id: read.map(|(id, _)| id), whole });
+                        let whole = read.is_some_and(|(_, is_intact)| is_intact);
+                        on_record(LogRecord { partition, offset, id: read.map(|(id, _)| id), whole });
                     }
                 }
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
@@ -81,8 +81,8 @@ impl Audit {
     fn advance(&mut self, partition: i32, next: i64) -> bool {
         let slot = usize::try_from(partition).ok().and_then(|partition| self.left.get_mut(partition));
         match slot {
-            Some((at, end)) if *at < next && next <= *end => {
-                *at = next;
+            Some((position, end)) if *position < next && next <= *end => {
+                *position = next;
                 true
             }
             _ => false,
@@ -90,9 +90,9 @@ impl Audit {
     }
 
     fn rest(&self) -> String {
-        let rest = (0..).zip(&self.left).filter(|(_, (next, end))| next < end);
-        let rest = rest
+        let unread = (0..).zip(&self.left).filter(|(_, (next, end))| next < end);
+        let unread = unread
             .map(|(partition, (next, end)): (i32, _)| format!("partition {partition} at {next} of {end}"));
-        rest.collect::<Vec<_>>().join(", ")
+        unread.collect::<Vec<_>>().join(", ")
     }
 }

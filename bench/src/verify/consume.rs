@@ -57,27 +57,27 @@ impl Group {
 /// Waits until every group has received `acked` records and deliveries have stopped. Gives up on a group that
 /// stalls for `timeout`. A group that makes progress gets twice as long in total, because it may merely be
 /// slow on a busy host.
-pub(super) fn wait(groups: &[Group], acked: u64, patience: Duration) {
-    let bound = Instant::now() + patience * 2;
+pub(super) fn wait(groups: &[Group], acked: u64, timeout: Duration) {
+    let hard_deadline = Instant::now() + timeout * 2;
     for group in groups {
-        let mut known = 0;
-        let mut end = bound;
-        while known < acked && Instant::now() < end {
+        let mut last_count = 0;
+        let mut deadline = hard_deadline;
+        while last_count < acked && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(20));
             let delivered = group.deliveries.lock().delivered();
-            if delivered > known {
-                (known, end) = (delivered, bound.min(Instant::now() + patience));
+            if delivered > last_count {
+                (last_count, deadline) = (delivered, hard_deadline.min(Instant::now() + timeout));
             }
         }
     }
 
-    let end = bound.max(Instant::now() + Duration::from_secs(1));
+    let deadline = hard_deadline.max(Instant::now() + Duration::from_secs(1));
     // The log may also contain unacknowledged records, so wait until the counts stop changing.
     let sum = || groups.iter().map(|group| group.deliveries.lock().delivered()).sum::<u64>();
     loop {
         let before = sum();
         std::thread::sleep(Duration::from_millis(300));
-        if sum() == before || Instant::now() >= end {
+        if sum() == before || Instant::now() >= deadline {
             return;
         }
     }
@@ -110,14 +110,14 @@ impl Member {
             return eprintln!("subscribe: {error}");
         }
 
-        let mut given = Instant::now();
+        let mut last_progress = Instant::now();
         while self.load.consuming.load(Ordering::Relaxed) {
             // Poll errors only indicate unreachable brokers, which the client already logs.
             if let Some(Ok(message)) = self.client.poll(Duration::from_millis(100)) {
                 self.given(&message);
-                given = Instant::now();
-            } else if given.elapsed() > STUCK {
-                given = Instant::now();
+                last_progress = Instant::now();
+            } else if last_progress.elapsed() > STUCK {
+                last_progress = Instant::now();
                 if let Err(error) = self.begin_anew() {
                     eprintln!("{}-{}: {error:#}", self.group, self.consumer);
                 }
@@ -125,7 +125,7 @@ impl Member {
         }
 
         // A deadlocked client cannot be closed. The process is about to exit anyway.
-        if given.elapsed() > STUCK / 2 {
+        if last_progress.elapsed() > STUCK / 2 {
             std::mem::forget(self.client);
         }
     }
@@ -138,8 +138,8 @@ impl Member {
         client.subscribe(&[&self.load.topic])?;
 
         // Dropping the old client leaves the group, but blocks forever if the client is deadlocked.
-        let given_up = std::mem::replace(&mut self.client, client);
-        std::thread::spawn(move || drop(given_up));
+        let old_client = std::mem::replace(&mut self.client, client);
+        std::thread::spawn(move || drop(old_client));
         Ok(())
     }
 

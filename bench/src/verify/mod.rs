@@ -174,9 +174,9 @@ pub fn run(options: Options) -> anyhow::Result<Summary> {
     load.consuming.store(false, Ordering::Relaxed);
     let deliveries = groups.into_iter().map(Group::finish).collect();
 
-    let mut judge = Judge::new(load.run, ledgers, deliveries);
-    let expired = audit.read(&load, |found| judge.found(found))?;
-    let summary = Summary::of(&load, judge.verdict(), gaps, expired);
+    let mut checker = Judge::new(load.run, ledgers, deliveries);
+    let expired = audit.read(&load, |record| checker.found(record))?;
+    let summary = Summary::of(&load, checker.verdict(), gaps, expired);
     if summary.good && !load.options.keep && load.options.topic.is_none() {
         load.options.target.delete(&load.topic)?;
     }
@@ -186,10 +186,10 @@ pub fn run(options: Options) -> anyhow::Result<Summary> {
 /// Disables time-based retention unless `configs` sets it. Acknowledged records must stay in the log until
 /// they are read back.
 fn kept(configs: &[(String, String)]) -> Vec<(String, String)> {
-    let mut kept = vec![("retention.ms".to_owned(), "-1".to_owned())];
-    kept.retain(|(key, _)| configs.iter().all(|(given, _)| given != key));
-    kept.extend_from_slice(configs);
-    kept
+    let mut merged = vec![("retention.ms".to_owned(), "-1".to_owned())];
+    merged.retain(|(key, _)| configs.iter().all(|(configured, _)| configured != key));
+    merged.extend_from_slice(configs);
+    merged
 }
 
 fn seed_of_the_clock() -> u64 {
@@ -207,10 +207,10 @@ fn end_with_input(load: &Arc<Load>) {
 
 /// Exits the process if the run exceeds all its timeouts, so that callers never hang.
 fn bounded(load: &Arc<Load>) {
-    let bound = seconds(load.options.seconds) + load.patience() * 4 + Duration::from_secs(30);
+    let timeout = seconds(load.options.seconds) + load.patience() * 4 + Duration::from_secs(30);
     std::thread::spawn(move || {
-        std::thread::sleep(bound);
-        eprintln!("not finished after {} s", bound.as_secs());
+        std::thread::sleep(timeout);
+        eprintln!("not finished after {} s", timeout.as_secs());
         std::process::exit(2);
     });
 }

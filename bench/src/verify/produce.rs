@@ -46,8 +46,8 @@ struct ReportingContext(Arc<DeliveryReports>);
 impl ClientContext for ReportingContext {
     fn error(&self, error: KafkaError, reason: &str) {
         let is_fatal = matches!(error, KafkaError::Global(RDKafkaErrorCode::Fatal));
-        let complaints = if is_fatal { &self.0.failures } else { &self.0.complaints };
-        complaints.say(&format!("{error}: {reason}"));
+        let logger = if is_fatal { &self.0.failures } else { &self.0.complaints };
+        logger.say(&format!("{error}: {reason}"));
     }
 
     fn stats(&self, statistics: Statistics) {
@@ -123,14 +123,14 @@ impl RunningProducer {
 }
 
 fn client(load: &Arc<Load>, reports: &Arc<DeliveryReports>, producer: u32) -> anyhow::Result<Client> {
-    let patience = load.options.patience + load.options.seconds;
+    let timeout = load.options.patience + load.options.seconds;
     let mut config = load.options.target.config();
     config.set("client.id", format!("verify-{producer}"));
     config.set("enable.idempotence", "true").set("acks", "all");
     config.set("compression.type", &load.options.compression);
     config.set("linger.ms", load.options.linger.to_string());
     // Records must not expire before the run's own deadline.
-    config.set("message.timeout.ms", seconds(patience).as_millis().to_string());
+    config.set("message.timeout.ms", seconds(timeout).as_millis().to_string());
     config.set("retry.backoff.ms", "50").set("retry.backoff.max.ms", "500");
     for (key, value) in &load.options.target.settings {
         config.set(key, value);
@@ -154,7 +154,7 @@ struct Sender {
 impl Sender {
     fn run(self) {
         let load = Arc::clone(&self.reports.load);
-        let end = load.start + seconds(load.options.seconds) + load.patience();
+        let deadline = load.start + seconds(load.options.seconds) + load.patience();
         let mut random = Random::new(load.run ^ (u64::from(self.producer) << 32));
         let mut value = Vec::new();
         let size = usize::try_from(load.options.size).unwrap_or(record::HEADER);
@@ -171,22 +171,22 @@ impl Sender {
 
             self.reports.ledger.lock().sent(partition);
             load.series.lock().sent(partition, due);
-            if let Err(error) = self.send(&value, partition, number, end) {
+            if let Err(error) = self.send(&value, partition, number, deadline) {
                 self.reports.failed(number, &error, load.now());
             }
-            if Instant::now() > end {
+            if Instant::now() > deadline {
                 break;
             }
         }
 
-        if let Err(error) = self.client.flush(end.saturating_duration_since(Instant::now())) {
+        if let Err(error) = self.client.flush(deadline.saturating_duration_since(Instant::now())) {
             self.reports.complaints.say(&format!("flush: {error}"));
         }
         self.reports.count_epoch_bumps();
     }
 
     /// Enqueues a record. While the client's queue is full, retries until `deadline`.
-    fn send(&self, value: &[u8], partition: i32, number: u64, end: Instant) -> Result<(), KafkaError> {
+    fn send(&self, value: &[u8], partition: i32, number: u64, deadline: Instant) -> Result<(), KafkaError> {
         let opaque = usize::try_from(number).unwrap_or(usize::MAX);
         let mut record = BaseRecord::<(), [u8], usize>::with_opaque_to(&self.reports.load.topic, opaque)
             .partition(partition)
@@ -195,10 +195,10 @@ impl Sender {
         loop {
             match self.client.send(record) {
                 Ok(()) => return Ok(()),
-                Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back))
-                    if Instant::now() < end =>
+                Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), unsent))
+                    if Instant::now() < deadline =>
                 {
-                    record = back;
+                    record = unsent;
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 Err((error, _)) => return Err(error),
@@ -208,8 +208,8 @@ impl Sender {
 }
 
 fn wait_until(at: Instant) {
-    let left = at.saturating_duration_since(Instant::now());
-    if !left.is_zero() {
-        std::thread::sleep(left);
+    let delay = at.saturating_duration_since(Instant::now());
+    if !delay.is_zero() {
+        std::thread::sleep(delay);
     }
 }

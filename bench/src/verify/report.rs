@@ -58,9 +58,9 @@ impl Summary {
     /// Plots record counts and latencies per second.
     #[must_use]
     pub fn svg(&self) -> String {
-        let line = |name: &str, of: fn(&Row) -> f64| Line {
+        let line = |name: &str, select: fn(&Row) -> f64| Line {
             name: name.to_owned(),
-            points: self.seconds.iter().map(|row| (row.second as f64, of(row))).collect(),
+            points: self.seconds.iter().map(|row| (row.second as f64, select(row))).collect(),
         };
         let records = vec![
             line("due", |row| row.sent as f64),

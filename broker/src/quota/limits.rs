@@ -1,4 +1,4 @@
-//! Finds the limit for a user with a client id. The most specific one holds.
+//! Resolves the quota for a user and client ID. The most specific one applies.
 
 use std::collections::HashMap;
 
@@ -7,10 +7,10 @@ use ottla_wire::Str;
 
 use super::{Payer, QuotaKind};
 
-/// Whose limit it is.
+/// The user or client ID that a quota is configured for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Holder {
-    /// Everybody without a limit of their own.
+    /// Applies to every name without a quota of its own.
     Default,
     Named(Str),
 }
@@ -40,14 +40,15 @@ impl Limits {
         limits
     }
 
-    /// Whether anybody has a limit of this kind.
+    /// Whether any quota of this kind is configured.
     pub(super) fn any(&self, kind: QuotaKind) -> bool {
         self.0.contains_key(&kind)
     }
 
-    /// The limit that holds for a client, and who shares it.
+    /// The limit that applies to a client, and the entity that its usage is charged to.
     pub(super) fn find(&self, kind: QuotaKind, user: &Str, client: &str) -> Option<(Payer, f64)> {
         let limits = self.0.get(&kind)?;
+
         let client = Str::from(client);
         let user_named = Some(Holder::Named(user.clone()));
         let client_named = Some(Holder::Named(client.clone()));
@@ -62,6 +63,7 @@ impl Limits {
             (&None, &client_named),
             (&None, &default),
         ];
+
         let (key, limit) = order.into_iter().find_map(|(user, client)| {
             let key = (user.clone(), client.clone());
             limits.get(&key).map(|limit| (key, *limit))
@@ -91,6 +93,7 @@ mod tests {
         set(&[("client-id", Some("d")), ("user", None)], 4.0);
         set(&[("user", Some("u"))], 5.0);
         set(&[("client-id", Some("c")), ("user", Some("u"))], 6.0);
+
         let limits = Limits::of(&image);
         let find = |user: &'static str, client: &str| {
             let (payer, limit) = limits.find(QuotaKind::Produce, &Str::from(user), client).unwrap();
@@ -100,6 +103,7 @@ mod tests {
         assert_eq!(find("u", "x"), (5.0, true, false));
         assert_eq!(find("v", "d"), (4.0, true, true));
         assert_eq!(find("v", "c"), (3.0, true, false), "a default of users goes before a client id");
+
         image.quotas.retain(|entity, _| entity.len() == 1 && &*entity[0].0 == "client-id");
         let limits = Limits::of(&image);
         let find = |client: &str| limits.find(QuotaKind::Produce, &Str::from("v"), client).unwrap().1;

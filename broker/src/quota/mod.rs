@@ -1,8 +1,8 @@
-//! Quotas per user and client id (KIP-13, KIP-55, KIP-124, KIP-219, KIP-599), per address (KIP-612) and of
-//! replication (KIP-73). The limits come from the metadata image, and rates are measured as in Kafka.
+//! Quotas per user and client ID (KIP-13, KIP-55, KIP-124, KIP-219, KIP-599), per IP address (KIP-612) and
+//! for replication (KIP-73). The limits come from the metadata image, and rates are measured as in Kafka.
 //!
-//! A client above its limit is answered, but its connection is not read for the throttle time. A replica
-//! above its limit does not fetch, or is sent nothing, until the rate is below the limit again.
+//! A client above its limit gets its response, but its connection is muted for the throttle time. A throttled
+//! replica does not fetch, or is sent nothing, until the rate is below the limit again.
 
 mod addresses;
 mod entities;
@@ -34,7 +34,7 @@ pub use mute::Mute;
 use rate::{Rate, Window};
 pub use replication::{ReplicationQuota, ReplicationQuotas};
 
-/// What is limited.
+/// The type of a client quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum QuotaKind {
     /// Bytes of produce requests, per second.
@@ -61,14 +61,15 @@ impl QuotaKind {
     }
 }
 
-/// Who shares a rate: a user with a client id, all clients of a user, or all users of a client id.
+/// The entity that usage is charged to: a user and client ID pair, all clients of a user, or all users of a
+/// client ID.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Payer {
     user: Option<Str>,
     client: Option<Str>,
 }
 
-/// The limits, and the rates of those who have one.
+/// The configured limits, and the measured rates of the entities that have one.
 #[derive(Debug)]
 pub struct Quotas {
     window: Window,
@@ -92,20 +93,20 @@ impl Quotas {
         }
     }
 
-    /// Puts the image's limits into effect. May ask the name server, so it must not run on a task of the
-    /// runtime.
+    /// Applies the image's limits. May block on DNS, so it must not run on an async task.
     pub fn set(&self, image: &SecurityImage) {
         self.limits.store(Limits::of(image).into());
         let addresses = addresses::Limits::of(image);
         self.addresses.lock().limit(addresses);
     }
 
-    /// Counts `bytes`. Returns how long to throttle the client: zero within the limit, or without one.
+    /// Records `bytes`. Returns the throttle time, which is zero if the client is within its quota or has
+    /// none.
     pub fn record(&self, kind: QuotaKind, user: &Str, client: &str, bytes: usize, now: Instant) -> Duration {
         self.count(kind, user, client, float(bytes), now)
     }
 
-    /// Takes back bytes that were just counted, for a response that is not sent.
+    /// Undoes the recording of `bytes`, for a response that is not sent.
     pub fn take_back(&self, kind: QuotaKind, user: &Str, client: &str, bytes: usize) {
         let Some((payer, _)) = self.limits.load().find(kind, user, client) else { return };
         if let Some(rate) = self.rates.lock().get_mut(&(kind, payer)) {
@@ -113,8 +114,8 @@ impl Quotas {
         }
     }
 
-    /// The most bytes that one request may take: what the limit allows in the whole window. `None` without a
-    /// limit.
+    /// The bytes that the quota allows over the whole window, which caps a single request. `None` without a
+    /// quota.
     pub fn largest(&self, kind: QuotaKind, user: &Str, client: &str) -> Option<usize> {
         let (_, limit) = self.limits.load().find(kind, user, client)?;
         #[expect(
@@ -126,19 +127,20 @@ impl Quotas {
         Some(most)
     }
 
-    /// Whether anybody has a limit on the time of threads.
+    /// Whether any `request_percentage` quota is configured.
     pub fn limits_time(&self) -> bool {
         self.limits.load().any(QuotaKind::Request)
     }
 
-    /// Counts time that a thread spent on a request. Returns how long to throttle the client, at most for one
+    /// Records the thread time spent on a request. Returns the throttle time, capped at the length of one
     /// sample.
     pub fn record_time(&self, user: &Str, client: &str, spent: Duration, now: Instant) -> Duration {
         let percent = spent.as_secs_f64() * 100.0;
         self.count(QuotaKind::Request, user, client, percent, now).min(self.window.sample)
     }
 
-    /// The quota for a request that changes topics. It is `strict` if the request's version knows the error.
+    /// The quota for a request that changes topics. It is `strict` if the request version supports
+    /// THROTTLING_QUOTA_EXCEEDED.
     pub fn mutations(&self, user: &Str, client: &str, strict: bool) -> MutationQuota {
         match self.limits.load().find(QuotaKind::Mutations, user, client) {
             Some((payer, rate)) => MutationQuota::new(&self.buckets, payer, rate, strict),
@@ -146,14 +148,14 @@ impl Quotas {
         }
     }
 
-    /// Counts a new connection. If there are too many from its address, returns the pause after which to
-    /// close it.
+    /// Records a new connection. If its address exceeds the quota, returns the delay after which to close it.
     pub fn connect(&self, address: IpAddr, now: Instant) -> Option<Duration> {
         self.addresses.lock().connect(address, self.window, now)
     }
 
     fn count(&self, kind: QuotaKind, user: &Str, client: &str, amount: f64, now: Instant) -> Duration {
         let Some((payer, limit)) = self.limits.load().find(kind, user, client) else { return Duration::ZERO };
+
         let mut rates = self.rates.lock();
         let rate = rates.of((kind, payer), |rate| rate.is_silent(self.window, now));
         rate.record(amount, self.window, now);

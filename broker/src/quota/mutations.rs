@@ -1,4 +1,5 @@
-//! Quotas of changes to topics (KIP-599, `controller_mutation_rate`): partitions created and deleted.
+//! Controller mutation quotas (KIP-599, `controller_mutation_rate`), which limit partition creation and
+//! deletion.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,14 +12,14 @@ use super::entities::QuotaEntities;
 use super::rate::Window;
 use super::token_bucket::TokenBucket;
 
-/// The token buckets of all payers.
+/// The token buckets of all entities.
 #[derive(Debug)]
 pub(super) struct Buckets {
     window: Window,
     buckets: Mutex<QuotaEntities<Payer, TokenBucket>>,
 }
 
-/// The quota that a request must keep to.
+/// The mutation quota that applies to one request.
 #[derive(Debug, Clone, Default)]
 pub struct MutationQuota(Option<Arc<Charged>>);
 
@@ -28,7 +29,7 @@ struct Charged {
     payer: Payer,
     rate: f64,
     strict: bool,
-    /// How long to throttle the client, and when that was found out.
+    /// The throttle time, and when it was computed.
     pause: Mutex<Option<(Duration, Instant)>>,
 }
 
@@ -49,7 +50,7 @@ impl MutationQuota {
         Self(Some(Arc::new(Charged { buckets, payer, rate, strict, pause: Mutex::default() })))
     }
 
-    /// How long to throttle the client.
+    /// The remaining throttle time.
     pub fn pause(&self, now: Instant) -> Duration {
         let pause = self.0.as_ref().and_then(|charged| *charged.pause.lock());
         pause.map_or(Duration::ZERO, |(pause, at)| pause.saturating_sub(now.saturating_duration_since(at)))
@@ -68,11 +69,13 @@ impl Charged {
         let window = self.buckets.window;
         let mut buckets = self.buckets.buckets.lock();
         let bucket = buckets.of(self.payer.clone(), |bucket| bucket.is_full(window, now));
+
         let before = bucket.debt(self.rate, window, now);
         if self.strict && !before.is_zero() {
             *self.pause.lock() = Some((before, now));
             return Err(QuotaExceeded);
         }
+
         bucket.take(super::float(mutations), self.rate, window, now);
         let after = bucket.debt(self.rate, window, now);
         if !self.strict && !after.is_zero() {
@@ -98,6 +101,7 @@ mod tests {
         let now = Instant::now();
         assert_eq!(quota.charge(15, now), Ok(()), "what goes beyond is let through once");
         assert_eq!(quota.pause(now), Duration::ZERO);
+
         assert_eq!(quota.charge(1, now), Err(QuotaExceeded));
         assert_eq!(quota.pause(now), Duration::from_secs(5));
         assert_eq!(quota.pause(now + Duration::from_secs(2)), Duration::from_secs(3));

@@ -1,5 +1,5 @@
-//! Throttles a connection (KIP-219): its client is answered at once, with the throttle time, and the
-//! connection is not read for so long.
+//! Throttles a connection (KIP-219): the response is sent immediately with the throttle time, and the
+//! connection is not read for that long.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl Mute {
         i32::try_from(pause.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Until when the connection is not read; `None` if it is.
+    /// The time until which the connection is muted, or `None` if it is not muted.
     pub fn until(&self) -> Option<Instant> {
         let mut current = self.0.lock();
         if current.is_some_and(|until| until <= Instant::now()) {

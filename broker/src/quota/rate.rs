@@ -1,4 +1,4 @@
-//! A rate over the last seconds, and the pause that brings it back to its limit.
+//! A rate over a sliding window, and the throttle time that brings it back to its limit.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// The most that a window may hold without exceeding the limit.
+    /// The maximum amount per window that does not exceed the limit.
     pub(super) fn holds(&self, limit: f64) -> f64 {
         limit * self.sample.as_secs_f64() * f64::from(self.samples.saturating_sub(1).max(1))
     }
@@ -24,14 +24,13 @@ impl Window {
     }
 }
 
-/// Amounts by the sample in which they were counted.
+/// The recorded amounts, summed per sample.
 #[derive(Debug, Default)]
 pub(super) struct Rate {
     samples: VecDeque<(Instant, f64)>,
 }
 
 impl Rate {
-    /// Counts an amount.
     pub(super) fn record(&mut self, amount: f64, window: Window, now: Instant) {
         self.expire(window, now);
         let is_current = |start: Instant| now.saturating_duration_since(start) < window.sample;
@@ -41,14 +40,14 @@ impl Rate {
         }
     }
 
-    /// Takes back an amount that was just counted.
+    /// Undoes the recording of an amount in the current sample.
     pub(super) fn take_back(&mut self, amount: f64) {
         if let Some((_, sum)) = self.samples.back_mut() {
             *sum -= amount;
         }
     }
 
-    /// How long to pause until the rate is at its limit (per second) again.
+    /// The throttle time that brings the rate back to `limit` per second.
     pub(super) fn throttle(&mut self, limit: f64, window: Window, now: Instant) -> Duration {
         self.expire(window, now);
         let seconds = self.seconds(window, now);
@@ -63,7 +62,7 @@ impl Rate {
         (self.samples.iter().map(|(_, sum)| sum).sum(), now.saturating_duration_since(oldest))
     }
 
-    /// Whether nothing was counted within the window.
+    /// Whether nothing was recorded within the window.
     pub(super) fn is_silent(&mut self, window: Window, now: Instant) -> bool {
         self.expire(window, now);
         self.samples.is_empty()
@@ -76,8 +75,8 @@ impl Rate {
         }
     }
 
-    /// The time over which the rate is taken: since the oldest sample, but never less than all samples but
-    /// one. Otherwise a client that has just begun would look like a burst.
+    /// The denominator of the rate: the time since the oldest sample, but at least the window minus one
+    /// sample. Otherwise a new client's first requests would look like a burst.
     fn seconds(&self, window: Window, now: Instant) -> f64 {
         let oldest = self.samples.front().map_or(now, |(start, _)| *start);
         let elapsed = now.saturating_duration_since(oldest);
@@ -105,12 +104,15 @@ mod tests {
         let mut rate = Rate::default();
         rate.record(10_000.0, WINDOW, start);
         assert_eq!(rate.throttle(1000.0, WINDOW, start), Duration::ZERO, "ten seconds are credit");
+
         rate.record(5_000.0, WINDOW, start);
         assert_eq!(rate.throttle(1000.0, WINDOW, start), Duration::from_secs(5));
+
         let later = start + Duration::from_secs(5);
         rate.record(0.0, WINDOW, later);
         let pause = rate.throttle(1000.0, WINDOW, later);
         assert_eq!(pause, Duration::from_secs(5), "less than the window has passed");
+
         let after = start + Duration::from_secs(11);
         rate.record(10.0, WINDOW, after);
         assert_eq!(rate.throttle(1000.0, WINDOW, after), Duration::ZERO);
@@ -124,6 +126,7 @@ mod tests {
         let mut rate = Rate::default();
         rate.record(20_000.0, WINDOW, now);
         assert!(rate.throttle(1000.0, WINDOW, now) > Duration::ZERO);
+
         rate.take_back(20_000.0);
         assert_eq!(rate.throttle(1000.0, WINDOW, now), Duration::ZERO);
         assert!((WINDOW.holds(1000.0) - 10_000.0).abs() < 1e-6);

@@ -1,6 +1,6 @@
-//! Limits on catching up (KIP-73): the bytes per second that this broker sends to replicas out of sync, and
-//! that it fetches for its own. The topics' configs say which replicas are limited. A third limit is for
-//! bytes copied between log directories (KIP-113).
+//! Replication throttles (KIP-73): the bytes per second that this broker sends to out-of-sync replicas, and
+//! that it fetches for its own. Topic configs select the throttled replicas. A third throttle covers copies
+//! between log directories (KIP-113).
 
 use std::time::{Duration, Instant};
 
@@ -44,7 +44,7 @@ impl ReplicationQuotas {
         Self { leader: quota(), follower: quota(), moves: quota() }
     }
 
-    /// Puts the configured rates into effect.
+    /// Applies the configured rates.
     pub fn limit(&self, config: &Replication) {
         self.leader.limit(config.leader_throttled_rate);
         self.follower.limit(config.follower_throttled_rate);
@@ -106,6 +106,7 @@ impl ReplicationQuota {
         let mut measured = self.measured.lock();
         #[expect(clippy::cast_precision_loss, reason = "rates are below 2^52")]
         let Some(limit) = measured.limit.map(|limit| limit as f64) else { return false };
+
         let (sum, elapsed) = measured.rate.sum(self.window, self.instant(now));
         sum / elapsed.max(self.window.sample).max(Duration::from_millis(1)).as_secs_f64() > limit
     }
@@ -126,6 +127,7 @@ mod tests {
         let quota = quota(100);
         let start = Millis(0);
         assert!(!quota.is_exceeded(start));
+
         quota.record(500, start);
         let after = |seconds: i64| quota.is_exceeded(start.plus(seconds * 1_000));
         assert_eq!([0, 1, 4, 5, 12].map(after), [true, true, true, false, false]);
@@ -136,6 +138,7 @@ mod tests {
         let quota = quota(0);
         let start = Millis(0);
         assert!(!quota.is_exceeded(start));
+
         quota.record(1, start);
         assert!(quota.is_exceeded(start.plus(10_000)));
     }
@@ -146,6 +149,7 @@ mod tests {
         let start = Millis(0);
         quota.record(1 << 40, start);
         assert!(!quota.is_limited() && !quota.is_exceeded(start));
+
         quota.limit(1);
         assert!(quota.is_limited() && !quota.is_exceeded(start));
     }

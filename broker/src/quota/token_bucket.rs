@@ -1,10 +1,11 @@
-//! A token bucket as in KIP-599. It may be overdrawn once, and gives nothing more until the debt is paid.
+//! A token bucket as in KIP-599. Its balance may go negative, and the client is then throttled until it
+//! refills to zero.
 
 use std::time::{Duration, Instant};
 
 use super::rate::{Window, pause};
 
-/// The tokens of one payer. A new bucket is full.
+/// The tokens of one quota entity. A new bucket is full.
 #[derive(Debug, Default)]
 pub(super) struct TokenBucket {
     /// The tokens at a point in time; `None` until some are taken.
@@ -19,7 +20,7 @@ impl TokenBucket {
         (self.state, self.rate) = (Some((left - tokens, now)), rate);
     }
 
-    /// How long until the debt is paid.
+    /// The time until the balance is no longer negative.
     pub(super) fn debt(&self, rate: f64, window: Window, now: Instant) -> Duration {
         let left = self.left(rate, window, now);
         if left >= 0.0 {
@@ -41,7 +42,7 @@ impl TokenBucket {
     }
 }
 
-/// The size of a bucket: the tokens that a whole window gives.
+/// The capacity of a bucket: the tokens accrued over a whole window.
 fn burst(rate: f64, window: Window) -> f64 {
     rate * window.length().as_secs_f64()
 }
@@ -57,13 +58,16 @@ mod tests {
         let start = Instant::now();
         let mut bucket = TokenBucket::default();
         assert!(bucket.is_full(WINDOW, start));
+
         bucket.take(20.0, 2.0, WINDOW, start);
         assert_eq!(bucket.debt(2.0, WINDOW, start), Duration::ZERO, "ten seconds are the burst");
+
         bucket.take(6.0, 2.0, WINDOW, start);
         assert_eq!(bucket.debt(2.0, WINDOW, start), Duration::from_secs(3));
         assert_eq!(bucket.debt(2.0, WINDOW, start + Duration::from_secs(2)), Duration::from_secs(1));
         assert_eq!(bucket.debt(2.0, WINDOW, start + Duration::from_secs(3)), Duration::ZERO);
         assert!(!bucket.is_full(WINDOW, start + Duration::from_secs(12)));
+
         let after = start + Duration::from_secs(100);
         assert!(bucket.is_full(WINDOW, after));
         bucket.take(21.0, 2.0, WINDOW, after);

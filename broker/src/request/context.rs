@@ -1,4 +1,4 @@
-//! What a handler knows about a request besides its body.
+//! The context that a handler receives along with a request body.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,20 +11,20 @@ use crate::config::ListenerName;
 use crate::quota::{MutationQuota, Mute, Quotas};
 use crate::request::Lifetime;
 
-/// The header of a request, and what is known from its connection.
+/// A request's header fields and the attributes of its connection.
 #[derive(Debug, Clone)]
 pub struct RequestContext {
-    /// What is asked for.
+    /// The request's API.
     pub api: ApiKey,
     /// The version of the request, and of its response.
     pub api_version: i16,
     /// Echoed in the response.
     pub correlation_id: i32,
-    /// What the client calls itself; for logs and quotas.
+    /// The client ID, used for logs and quotas.
     pub client_id: Option<Str>,
-    /// Who sent the request.
+    /// The principal that sent the request.
     pub principal: Principal,
-    /// How the client has proven that.
+    /// The kind of credential that the client authenticated with.
     pub evidence: Evidence,
     /// The listener on which the request arrived.
     pub listener: ListenerName,
@@ -34,12 +34,12 @@ pub struct RequestContext {
     pub client_host: Str,
     /// Throttles the connection.
     pub mute: Mute,
-    /// Ends when the client leaves.
+    /// Ends when the client disconnects.
     pub lifetime: Arc<Lifetime>,
 }
 
 impl RequestContext {
-    /// The context of some client.
+    /// An arbitrary context for tests.
     #[cfg(test)]
     pub(crate) fn example(api_version: i16) -> Self {
         Self {
@@ -57,7 +57,7 @@ impl RequestContext {
         }
     }
 
-    /// The client as the authorizer knows it.
+    /// The client's identity for the authorizer.
     pub fn requester(&self) -> Client<'_> {
         Client { principal: &self.principal, address: self.client_address, api: self.api }
     }
@@ -67,13 +67,12 @@ impl RequestContext {
         self.client_id.as_deref().unwrap_or_default()
     }
 
-    /// The client's quota for changes to topics. It is strict from a version on.
+    /// The client's controller mutation quota. It is strict from API version `strict_from`.
     pub fn mutations(&self, quotas: &Quotas, strict_from: i16) -> MutationQuota {
         quotas.mutations(&self.principal.name, self.client(), self.api_version >= strict_from)
     }
 
-    /// Counts time that a thread spent on the request. Returns how long the client is throttled for it, in
-    /// ms.
+    /// Records the thread time spent on the request. Returns the resulting throttle time in ms.
     pub fn throttle_time(&self, quotas: &Quotas, spent: Duration) -> i32 {
         let pause = quotas.record_time(&self.principal.name, self.client(), spent, Instant::now());
         self.mute.pause(pause)

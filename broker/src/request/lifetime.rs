@@ -1,4 +1,4 @@
-//! What lasts as long as a connection, and tells when the client has left.
+//! Per-connection state, and notification when the client disconnects.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -7,9 +7,10 @@ use ottla_common::clock::Millis;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// In bytes, for name and version together.
+/// The limit for the client software name and version together.
 const LONGEST_SOFTWARE: usize = 256;
-/// A former member that still commits after this time, and has not joined, assigns its own partitions.
+/// A former member that still commits after this time without rejoining is assumed to assign partitions
+/// manually.
 const REJOIN_MS: i64 = 30_000;
 
 #[derive(Debug)]
@@ -19,8 +20,8 @@ struct LostMembership {
     first_rejection: Option<Millis>,
 }
 
-/// The lifetime of a connection. It ends when the client leaves, but not when this node stops. The active
-/// controller takes its end as a sign that a broker may be gone.
+/// The lifetime of a connection. It ends when the client disconnects, but not when this node stops. The
+/// active controller treats its end as a hint that a broker may have failed.
 #[derive(Debug, Default)]
 pub struct Lifetime {
     ended: CancellationToken,
@@ -38,41 +39,41 @@ impl Lifetime {
         Self { port, ..Self::default() }
     }
 
-    /// Notes the name and version that the client gives its library (KIP-511), unless they are absurd.
+    /// Records the client software name and version (KIP-511), unless they are empty or too long.
     pub(crate) fn note_software(&self, name: &str, version: &str) {
         if (1..=LONGEST_SOFTWARE).contains(&(name.len() + version.len())) {
             self.software.get_or_init(|| (name.into(), version.into()));
         }
     }
 
-    /// That name and version; empty if the client has not told them.
+    /// The client software name and version, or empty strings if the client has not sent them.
     pub fn software(&self) -> (&str, &str) {
         self.software.get().map_or(("", ""), |(name, version)| (name, version))
     }
 
-    /// Notes that a restored cluster does not know this client as a member of the group.
+    /// Records that a restored cluster does not know this client as a member of the group.
     pub(crate) fn note_lost_membership(&self, group: &str) {
         *self.lost_group.lock() = Some(LostMembership { group: group.into(), first_rejection: None });
     }
 
-    /// Notes that the client joins the group, after which it fetches the committed offsets.
+    /// Records that the client joins the group, after which it fetches the committed offsets.
     pub(crate) fn note_join(&self, group: &str) {
         self.lost_group.lock().take_if(|lost| *lost.group == *group);
     }
 
-    /// Notes a commit without a generation. Returns whether its positions may be from before a restore.
+    /// Records a commit without a generation. Returns whether its offsets may predate a restore.
     pub(crate) fn rejects_commit(&self, group: &str, now: Millis) -> bool {
         self.lost_group.lock().as_mut().is_some_and(|lost| {
             *lost.group == *group && now.since(*lost.first_rejection.get_or_insert(now)) < REJOIN_MS
         })
     }
 
-    /// Notes that the client has left.
+    /// Signals that the client has disconnected.
     pub(crate) fn end(&self) {
         self.ended.cancel();
     }
 
-    /// Returns when the client has left.
+    /// Waits until the client disconnects.
     pub async fn ended(&self) {
         self.ended.cancelled().await;
     }

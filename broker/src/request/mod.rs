@@ -1,5 +1,5 @@
-//! What is known about a request before it is handled: who sends it, over which connection, and why it may
-//! get no answer.
+//! The context of a request: its sender, its connection, and the errors that close the connection without a
+//! response.
 
 #[expect(clippy::disallowed_methods, reason = "charges a request to its quota as a handler does")]
 mod context;

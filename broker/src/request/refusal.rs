@@ -1,8 +1,8 @@
-//! Requests that end their connection instead of being answered.
+//! Request errors that close the connection.
 
 use ottla_wire::{ApiKey, DecodeError, EncodeError, ErrorCode};
 
-/// Why a request ends its connection instead of being answered.
+/// An error that closes the connection instead of producing a response.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     /// There is no such API, or it is not served.
@@ -13,7 +13,7 @@ pub enum Refusal {
     UnsupportedVersion {
         /// The API.
         api: ApiKey,
-        /// As sent.
+        /// The requested version.
         version: i16,
     },
     /// The frame ends before its header does.
@@ -26,36 +26,36 @@ pub enum Refusal {
         api: ApiKey,
         /// Its version.
         version: i16,
-        /// What the decoder found.
+        /// The decoding error.
         reason: DecodeError,
     },
-    /// A response does not fit its version: a fault of the broker.
+    /// The response cannot be encoded in the requested version, which is a broker bug.
     #[error("internal error: the response to {api} version {version} cannot be encoded: {reason}")]
     Unencodable {
         /// The API.
         api: ApiKey,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
-        /// What the encoder found.
+        /// The encoding error.
         reason: EncodeError,
     },
-    /// The client has to say first who it is, or to say it again.
+    /// The client must authenticate or re-authenticate first.
     #[error(
         "received a {0} request before the client authenticated; check the client's security.protocol and \
          SASL settings"
     )]
     NotAuthenticated(ApiKey),
-    /// The listener has come to need TLS while the client was connected.
+    /// The listener started requiring TLS while the client was connected.
     #[error("the client used plaintext on a listener that requires TLS")]
     NotEncrypted,
-    /// The client has not proven who it is.
+    /// Authentication failed.
     #[error("{0}")]
     Unauthenticated(String),
     /// The node is stopping.
     #[error("this node is shutting down")]
     Stopping,
-    /// A produce request with acks=0 failed. There is no response to it, so closing the connection tells the
-    /// client.
+    /// A produce request with acks=0 failed. It has no response, so closing the connection is the only way to
+    /// signal the error.
     #[error("produce with acks=0 failed: {0}")]
     UnackedProduce(ErrorCode),
 }

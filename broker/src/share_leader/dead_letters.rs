@@ -23,22 +23,24 @@ use super::{Hosted, Sharing, patiently};
 use crate::cluster_client::inter_broker_sender::{BatchedRequest, leader, told};
 use crate::partition::{Read, RequiredAcks, topic_config};
 
-/// A topic takes dead letters only with this config.
+/// The topic config that allows a topic to be used as a DLQ.
 const ENABLED: &str = "errors.deadletterqueue.group.enable";
-/// So many bytes of the originals are read at a time.
+/// The bytes of source records to read at a time.
 const READ_BYTES: usize = 256 << 10;
-/// The most bytes that a batch of originals may have when decompressed.
+/// The maximum decompressed size of a source batch.
 const MAX_BODY_BYTES: usize = 256 << 20;
-/// How long the controller or a leader may take, in milliseconds.
+/// The timeout of CreateTopics and Produce requests.
 const TIMEOUT_MS: i32 = 10_000;
 
 /// The keys and values of records, by offset.
 type Originals = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
 
 impl Hosted {
-    /// Returns once the records, which were delivered so often, may be archived.
+    /// Writes the DLQ records for `span`, whose value is the delivery count. On success, the source records
+    /// may be archived.
     pub(super) async fn send_dead_letters(&self, span: Span<i16>, limits: &Limits) -> Result<(), ErrorCode> {
         let Some(topic) = &limits.dead_letters else { return Ok(()) };
+
         let sent = match self.home.fault_of(topic) {
             None => self
                 .send_all(topic, span, limits)
@@ -47,6 +49,7 @@ impl Hosted {
             Some(fault) => Err((false, fault)),
         };
         let Err((passes, reason)) = sent else { return Ok(()) };
+
         let group = &self.key.group;
         let partition = self.partition.name();
         let Span { first, last, .. } = span;
@@ -54,6 +57,7 @@ impl Hosted {
             warn!(%group, %partition, first, last, %topic, reason, "failed to write to the dead-letter queue topic; retrying");
             return Err(ErrorCode::LeaderNotAvailable);
         }
+
         warn!(%group, %partition, first, last, %topic, reason, "archived records without writing them to the dead-letter queue topic");
         Ok(())
     }
@@ -71,6 +75,7 @@ impl Hosted {
                 // The records may have to be downloaded first.
                 copies = patiently(read, |error| error == ErrorCode::ReplicaNotAvailable).await?;
             }
+
             let last = copies.keys().next_back().copied().unwrap_or(span.last);
             let letter = |offset| {
                 let (key, value) = copies.remove(&offset).unwrap_or_default();
@@ -105,7 +110,8 @@ impl Hosted {
 }
 
 impl Sharing {
-    /// Why a topic may not take dead letters. Otherwise whoever may configure a group could write anywhere.
+    /// The reason why a topic cannot be used as a DLQ, if any. Without this check, a user who can configure a
+    /// group could write to any topic.
     fn fault_of(&self, topic: &Str) -> Option<String> {
         let image = self.image();
         let own = &self.config.group.share;
@@ -114,6 +120,7 @@ impl Sharing {
             set("errors.deadletterqueue.topic.name.prefix").unwrap_or_else(|| own.dead_letter_prefix.clone());
         let creates = set("errors.deadletterqueue.auto.create.topics.enable");
         let creates = creates.map_or(own.creates_dead_letter_topics, |it| it.eq_ignore_ascii_case("true"));
+
         match image.topics.by_name(topic) {
             _ if topic.starts_with("__") || !topic.starts_with(&prefix) => Some(format!(
                 "the topic name must start with errors.deadletterqueue.topic.name.prefix, which is \
@@ -132,13 +139,15 @@ impl Sharing {
         layers.iter().find_map(|values| Some(values.get(key)?.trim().to_owned()))
     }
 
-    /// Writes letters in their order. One that is too large for the topic goes without its copy.
+    /// Writes DLQ records in order. A record that is too large for the topic is written without its key and
+    /// value.
     async fn post(&self, topic: &Str, from: i32, letters: Vec<Record>) -> Result<(), ErrorCode> {
         let mut waiting = vec![letters];
         while let Some(mut letters) = waiting.pop() {
             let mut batch = BatchBuilder::new(0);
             letters.iter().cloned().for_each(|letter| batch.push(letter));
             let batch = batch.build();
+
             match patiently(|| self.post_once(topic, from, batch.clone()), ErrorCode::is_retriable).await {
                 Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) if letters.len() > 1 => {
                     waiting.extend([letters.split_off(letters.len() / 2), letters]);
@@ -161,12 +170,14 @@ impl Sharing {
         let Some(found) = image.topics.by_name(topic) else {
             return self.create(topic).await.and(Err(ErrorCode::UnknownTopicOrPartition));
         };
+
         let partition = from.checked_rem(i32::try_from(found.partitions.len()).unwrap_or(1)).unwrap_or(0);
         let node = leader(&image, topic, partition).ok_or(ErrorCode::LeaderNotAvailable)?;
         if node != self.config.node_id {
             let parcel = Parcel { topic: topic.clone(), topic_id: found.id, partition, batch };
             return self.letters.ask(node, parcel).await.unwrap_or(Err(ErrorCode::NetworkException));
         }
+
         let here = self.partitions.find(topic, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let epoch = LeaderEpoch(here.leadership().epoch);
         let append = here
@@ -189,6 +200,7 @@ impl Sharing {
             configs,
             ..Default::default()
         };
+
         let request =
             CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
         let response =
@@ -200,16 +212,17 @@ impl Sharing {
     }
 }
 
-/// Waits for the disk.
+/// Reads the source records `first..=last`. Blocks on disk I/O.
 fn originals(read: Read, first: i64, last: i64) -> io::Result<Originals> {
     let mut found = Originals::new();
     let mut bytes = 0;
     for batch in batches(&read.records.read()?) {
         let batch = batch.map_err(io::Error::other)?;
-        // Each batch may grow a thousandfold, so one that has enough ends the round.
+        // Decompression can expand a batch a thousandfold, so stop once there are enough bytes.
         if batch.header.base_offset > last || bytes > READ_BYTES {
             break;
         }
+
         let codec = batch.header.compression().map_err(io::Error::other)?;
         let body = decompress_bounded(codec, &batch.body(), MAX_BODY_BYTES).map_err(io::Error::other)?;
         for record in RecordIter::new(&batch.header, body) {
@@ -223,7 +236,7 @@ fn originals(read: Read, first: i64, last: i64) -> io::Result<Originals> {
     Ok(found)
 }
 
-/// A batch of letters on its way to another broker.
+/// A batch of DLQ records to produce to another broker.
 pub(super) struct Parcel {
     topic: Str,
     topic_id: Uuid,
@@ -233,7 +246,7 @@ pub(super) struct Parcel {
 
 impl BatchedRequest for Parcel {
     type Request = ProduceRequest;
-    /// Each travels alone.
+    /// All batches share one key, so each gets its own request.
     type Key = ();
     type Answer = Result<(), ErrorCode>;
     const IN_FLIGHT: usize = 4;

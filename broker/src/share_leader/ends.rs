@@ -9,7 +9,7 @@ use ottla_wire::{ErrorCode, Str};
 use super::{RETRY_TIMEOUT, Sharing};
 use crate::cluster_client::inter_broker_sender::{BatchedRequest, leader, told};
 
-/// The timestamp that asks for the end, and the replica id of a consumer.
+/// The ListOffsets timestamp for the latest offset, and the replica ID that consumers send.
 const LATEST: i64 = -1;
 const CONSUMER: i32 = -1;
 
@@ -17,13 +17,14 @@ impl Sharing {
     /// The high watermark of a partition.
     ///
     /// # Errors
-    /// It has no leader that answers.
+    /// The partition has no leader, or the request to the leader failed.
     pub async fn end_of(&self, topic: &Str, partition: i32) -> Result<i64, ErrorCode> {
         let node = leader(&self.image(), topic, partition).ok_or(ErrorCode::LeaderNotAvailable)?;
         if node == self.config.node_id {
             let here = self.partitions.find(topic, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
             return Ok(here.high_watermark().0);
         }
+
         let asked =
             tokio::time::timeout(RETRY_TIMEOUT, self.ends.ask(node, Question(topic.clone(), partition)));
         asked.await.ok().flatten().unwrap_or(Err(ErrorCode::NetworkException))
@@ -49,6 +50,7 @@ impl BatchedRequest for Question {
             let row = ListOffsetsPartition { partition_index, timestamp: LATEST, ..Default::default() };
             topics.entry(name).or_default().push(row);
         }
+
         let topic = |(name, partitions)| ListOffsetsTopic { name, partitions, ..Default::default() };
         ListOffsetsRequest {
             replica_id: CONSUMER,
@@ -63,6 +65,7 @@ impl BatchedRequest for Question {
             .iter()
             .flat_map(|it| it.partitions.iter().map(|row| ((&it.name, row.partition_index), row)));
         let rows: HashMap<_, _> = rows.collect();
+
         let answer = |Self(topic, partition): &Self| match rows.get(&(topic, *partition)) {
             Some(row) if row.error_code == 0 => Ok(row.offset),
             other => Err(told(other.map(|row| &row.error_code))),

@@ -18,27 +18,27 @@ use super::{LONGEST_PAUSE, Sharing};
 use crate::config::OffsetReset;
 use crate::partition::{Isolation, Partition, Waiter};
 
-/// See the module's documentation.
+/// One share group's in-memory state for a partition that this broker leads.
 #[derive(Debug)]
 pub struct Hosted {
     pub(super) home: Arc<Sharing>,
     pub(super) key: Key,
     pub(super) partition: Arc<Partition>,
-    /// The epoch with which the state was read. It holds while this broker leads.
+    /// The leader epoch with which the state was read. It stays valid while this broker leads.
     leader_epoch: i32,
     inner: Mutex<Inner>,
     /// One fetch reads at a time, since all would read the same records.
     pub(super) reading: tokio::sync::Mutex<()>,
-    /// One update is under way at a time. The next has all that has gathered meanwhile.
+    /// Allows one update in flight. The next update includes all changes made in the meantime.
     storing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     phase: Phase,
-    /// Fetches that wait for a record to become free.
+    /// Fetches that wait for a record to become available.
     waiters: Vec<Weak<Waiter>>,
-    /// A task stores what nobody waits for, and sends dead letters.
+    /// Whether a background task is persisting changes and writing DLQ records.
     is_settling: bool,
     /// The start offset that the share coordinator has.
     stored_start: i64,
@@ -50,26 +50,27 @@ struct Inner {
 enum Phase {
     #[default]
     Loading,
-    /// With the state epoch.
+    /// The loaded state and its state epoch.
     Ready(SharePartition, i32),
-    /// It cannot be loaded, and members are told why.
+    /// Loading failed. Members receive this error.
     Refused(ErrorCode),
-    /// It could not be stored.
+    /// Persisting an update failed.
     Lost(ErrorCode),
 }
 
 impl Hosted {
-    /// Begins to load the state.
+    /// Starts loading the state in the background.
     pub(super) fn load(home: Arc<Sharing>, key: Key, partition: Arc<Partition>) -> Arc<Self> {
         let leader_epoch = partition.leadership().epoch;
         let (inner, reading, storing) = Default::default();
         let hosted = Arc::new(Self { home, key, partition, leader_epoch, inner, reading, storing });
+
         let wanted = Arc::downgrade(&hosted);
         tokio::spawn(async move {
             while let Some(hosted) = wanted.upgrade().filter(|it| it.is_valid()) {
                 let _turn = hosted.home.loads.acquire().await;
                 match Box::pin(hosted.read_state()).await {
-                    // Clients do not expect this error of a fetch.
+                    // Retry, because clients do not expect this error in a fetch response.
                     Err(ErrorCode::CoordinatorNotAvailable) => tokio::time::sleep(LONGEST_PAUSE).await,
                     loaded => {
                         return hosted
@@ -87,7 +88,7 @@ impl Hosted {
             && self.partition.leads_since(self.leader_epoch)
     }
 
-    /// Why the state cannot be loaded.
+    /// The error, if loading the state failed.
     pub fn refusal(&self) -> Option<ErrorCode> {
         if let Phase::Refused(error) = self.inner.lock().phase { Some(error) } else { None }
     }
@@ -102,10 +103,10 @@ impl Hosted {
         self.partition.count_bytes_out(bytes);
     }
 
-    /// Takes a member's acknowledgements. They may be answered after [`Hosted::store`].
+    /// Applies a member's acknowledgements. The response must wait for [`HostedSharePartition::store`].
     ///
     /// # Errors
-    /// The member does not hold the records.
+    /// The member has not acquired the records.
     pub fn acknowledge(
         &self,
         member: &Str,
@@ -116,17 +117,17 @@ impl Hosted {
         taken.unwrap_or(Err(ErrorCode::InvalidRecordState))
     }
 
-    /// Returns when all changes so far are stored.
+    /// Waits until all changes so far are persisted.
     ///
     /// # Errors
-    /// They may not be, and never count here.
+    /// The changes may not have been persisted, and are discarded from memory.
     pub async fn store(self: &Arc<Self>) -> Result<(), ErrorCode> {
         let stored = self.store_changes().await;
         self.settle();
         stored
     }
 
-    /// Has the waiter woken when there may be something to acquire. Returns when the next lock ends, on the
+    /// Registers `waiter` to be woken when records may be available. Returns the next lock expiry on the
     /// monotonic clock.
     pub fn watch(&self, waiter: &Arc<Waiter>, limits: &Limits) -> Option<i64> {
         let mut inner = self.inner.lock();
@@ -137,6 +138,7 @@ impl Hosted {
             _ => (false, None),
         };
         drop(inner);
+
         if !is_full {
             let isolation = isolation(limits);
             self.partition.watch(Arc::downgrade(waiter), isolation, self.partition.told(isolation));
@@ -151,6 +153,7 @@ impl Hosted {
         let is_settled = records.next_deadline().is_none() && !inner.is_unsettled();
         let next = records.next_offset(limits).filter(|_| is_settled);
         drop(inner);
+
         next.is_some_and(|next| self.readable_end(limits).is_some_and(|end| next >= end)) && self.is_valid()
     }
 
@@ -158,7 +161,7 @@ impl Hosted {
         self.look(|records, _| records.is_held_by(member)).unwrap_or(false)
     }
 
-    /// Releases the records whose lock has ended. Returns when the next one does.
+    /// Releases the records whose acquisition lock has expired. Returns the next expiry.
     pub(super) fn expire(self: &Arc<Self>, limits: &Limits) -> Option<i64> {
         let next = self.with(limits, |records, _| records.next_deadline());
         self.settle();
@@ -170,7 +173,7 @@ impl Hosted {
         self.settle();
     }
 
-    /// Finds out whether the share coordinator still has the state that was loaded.
+    /// Schedules a check that the share coordinator still has the state that was loaded.
     pub(super) fn verify(self: &Arc<Self>) {
         self.inner.lock().is_in_doubt = true;
         if self.look(|records, _| records.touch()).is_ok() {
@@ -178,7 +181,7 @@ impl Hosted {
         }
     }
 
-    /// Changes the records as they are now; `None` unless they are loaded.
+    /// Applies lock expiry and the log start offset, then runs `change`. `None` if the state is not loaded.
     pub(super) fn with<T>(
         &self,
         limits: &Limits,
@@ -188,20 +191,22 @@ impl Hosted {
         let log_start = self.partition.log_start_offset().0;
         let mut inner = self.inner.lock();
         let Phase::Ready(records, _) = &mut inner.phase else { return None };
+
         let before = records.next_offset(limits).unwrap_or(i64::MAX);
         records.expire(limits, now);
         records.follow_log_start(log_start);
         let result = change(records, now);
+
         if records.next_offset(limits).is_some_and(|next| next < before) {
             inner.wake();
         }
         Some(result)
     }
 
-    /// Has a task store what nobody waits for, and send the dead letters.
+    /// Spawns a task, if needed, to persist the changes that no request waits for and to write DLQ records.
     pub(super) fn settle(self: &Arc<Self>) {
         let mut inner = self.inner.lock();
-        // Whoever stores now comes here afterwards.
+        // If a write is in progress, its caller runs this again afterward.
         if !inner.is_settling && inner.is_unsettled() && self.storing.try_lock().is_ok() {
             inner.is_settling = true;
             let hosted = Arc::clone(self);
@@ -231,6 +236,7 @@ impl Hosted {
         let due =
             self.look(|records, epoch| (records.versions().1 < wanted).then(|| (records.update(), epoch)))?;
         let Some((update, state_epoch)) = due else { return Ok(()) };
+
         match self.write(state_epoch, &update).await {
             Ok(()) => self.look(|records, _| records.on_stored(update.version)),
             Err(error) => {
@@ -251,6 +257,7 @@ impl Hosted {
                 return Err(ErrorCode::FencedStateEpoch);
             }
         }
+
         self.home.persister.write(&self.key, (self.leader_epoch, state_epoch), update).await?;
         self.inner.lock().stored_start = update.start;
         Ok(())
@@ -261,18 +268,21 @@ impl Hosted {
         let start =
             if stored.start_offset == UNCHOSEN { self.first_offset().await? } else { stored.start_offset };
         let records = SharePartition::new(start, &state_batches!(stored.state_batches));
+
         if stored.start_offset == UNCHOSEN {
-            // Otherwise the next leader would choose again, and skip what has come meanwhile.
+            // Persist the start offset. Otherwise the next leader would choose again and skip the records
+            // appended in between.
             self.home
                 .persister
                 .write(&self.key, (self.leader_epoch, stored.state_epoch), &records.update())
                 .await?;
         }
+
         self.inner.lock().stored_start = start;
         Ok(Phase::Ready(records, stored.state_epoch))
     }
 
-    /// Where a group begins that has never read this partition.
+    /// The start offset for a group that has never read this partition.
     async fn first_offset(&self) -> Result<i64, ErrorCode> {
         let partition = Arc::clone(&self.partition);
         let end = self.partition.high_watermark().0;
@@ -305,20 +315,21 @@ impl Hosted {
         let was_ready = matches!(std::mem::replace(&mut inner.phase, phase), Phase::Ready(..));
         inner.wake();
         drop(inner);
+
         if was_ready {
             // Sessions in which the partition is idle watch only the log.
             self.partition.tell_changed();
         }
     }
 
-    /// What members are told of a coordinator's error.
+    /// Maps a share coordinator error to the error that members receive.
     fn told(&self, error: ErrorCode) -> ErrorCode {
         match error {
             ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => ErrorCode::NotLeaderOrFollower,
             ErrorCode::CoordinatorNotAvailable
             | ErrorCode::UnknownTopicOrPartition
             | ErrorCode::KafkaStorageError => error,
-            // The group has never been given this partition.
+            // The partition has never been initialized for this group.
             ErrorCode::InvalidRequest => ErrorCode::UnknownServerError,
             _ => {
                 warn!(

@@ -34,6 +34,7 @@ impl KeyLocks {
             lock.users += 1;
             Arc::clone(&lock.mutex)
         };
+
         // Created before the wait, so that a canceled waiter is no longer counted.
         let mut guard = KeyGuard { locks: self.clone(), key: key.clone(), held: None };
         guard.held = Some(mutex.lock_owned().await);

@@ -46,17 +46,17 @@ use crate::replication::Connections;
 
 /// How long a request to another broker is retried. Clients wait 30 s for a response.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
-/// The pauses between two attempts.
+/// The range of the exponential retry backoff.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
-/// So many partitions are loaded at a time.
+/// The maximum number of share partitions that load at once.
 const LOADS: usize = 512;
 
-/// All that this broker does for share groups beside coordinating their members.
+/// The broker's share group components, other than the group coordinator.
 pub struct Sharing {
-    /// The sessions of members.
+    /// The members' share sessions.
     pub sessions: Sessions,
-    /// The way to the states.
+    /// The client for share coordinators.
     pub persister: Persister,
     config: Arc<Config>,
     images: Images,
@@ -69,7 +69,7 @@ pub struct Sharing {
 }
 
 impl Sharing {
-    /// Without sessions. `states` is this broker's share coordinator.
+    /// Creates a manager without sessions. `states` is this broker's share coordinator.
     pub fn new(
         config: Arc<Config>,
         (images, channel, connections): (Images, ControllerChannel, Connections),
@@ -101,25 +101,26 @@ impl Sharing {
         Limits::of(group, &self.config, &self.image())
     }
 
-    /// The partition as a group consumes it, if a session has asked for it.
+    /// The share partition, if a session has loaded it and it is still valid.
     pub fn find(&self, key: &Key) -> Option<Arc<Hosted>> {
         let found = self.hosted.lock().get(key)?.upgrade();
         found.filter(|hosted| hosted.is_valid())
     }
 
-    /// The same for a session that begins to fetch from a partition that is led here.
+    /// Returns or loads the share partition, for a session that starts fetching from a local leader.
     pub fn host(self: &Arc<Self>, key: Key, partition: Arc<Partition>) -> Arc<Hosted> {
         let mut all = self.hosted.lock();
         let found = all.get(&key).and_then(Weak::upgrade);
         if let Some(hosted) = found.as_ref().filter(|hosted| hosted.is_valid()) {
             drop(all);
-            // An administrator may have reset the group while a forgotten session has kept this alive.
+            // An administrator may have reset the group while an abandoned session kept this state alive.
             hosted.verify();
             return Arc::clone(hosted);
         }
+
         let hosted = Hosted::load(Arc::clone(self), key.clone(), partition);
         all.insert(key, Arc::downgrade(&hosted));
-        // Before `found`, which takes the lock when it goes.
+        // Unlock first, because dropping `found` can take the same lock.
         drop(all);
         hosted
     }
@@ -142,7 +143,7 @@ impl std::fmt::Debug for Sharing {
     }
 }
 
-/// Repeats an attempt while its error `passes`, for as long as the patience lasts.
+/// Retries `attempt` with exponential backoff while its error `is_retriable`, for up to `RETRY_TIMEOUT`.
 async fn patiently<T, A>(
     mut attempt: impl FnMut() -> A,
     passes: impl Fn(ErrorCode) -> bool,

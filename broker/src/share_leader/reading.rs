@@ -15,13 +15,14 @@ use super::hosted::{Hosted, isolation};
 use crate::blocking;
 use crate::partition::{PartitionError, Read};
 
-/// Behind a batch of at most so many bytes, a whole window is read instead of the next header alone.
+/// After a batch of at most this size, read ahead instead of reading only the next header.
 const SMALL_BATCH: usize = 2 << 10;
 const WINDOW: usize = 32 << 10;
-/// The most bytes of one read from tiered storage. They are copied, although few may be acquired.
+/// The size limit of one read from tiered storage. All its bytes are copied, even if few records are
+/// acquired.
 const REMOTE_BYTES: usize = 256 << 10;
 
-/// What a member gets of one partition.
+/// The result of a share fetch for one partition.
 #[derive(Debug, Default)]
 pub struct Fetched {
     /// Whole batches. They may have records that the member has not acquired.
@@ -30,7 +31,7 @@ pub struct Fetched {
     pub acquired: Vec<Span<i16>>,
 }
 
-/// Batches of the log, and where each lies in `records`.
+/// Batches read from the log, with the byte range of each in `records`.
 #[derive(Default)]
 struct Found {
     records: Records,
@@ -39,7 +40,8 @@ struct Found {
 }
 
 impl Hosted {
-    /// Acquires records in batches of `max_bytes` together. With `min_one`, the first batch may be larger.
+    /// Acquires records from batches totaling at most `max_bytes`. With `min_one`, the first batch may be
+    /// larger.
     ///
     /// # Errors
     /// The log cannot be read.
@@ -66,16 +68,18 @@ impl Hosted {
                     Err(ErrorCode::ReplicaNotAvailable) => break,
                     found => found?,
                 };
+
                 let acquired =
                     self.with(limits, |it, now| it.acquire(wish, from, &found.batches, limits, now));
                 fetched = found.around(acquired.unwrap_or_default());
             }
         }
+
         self.settle();
         Ok(fetched)
     }
 
-    /// How many bytes a fetch would find, up to about `most`.
+    /// The number of bytes that a fetch would find, up to about `max_bytes`.
     pub async fn readable_bytes(&self, limits: &Limits, most: usize) -> usize {
         let Some(from) = self.next_readable(limits) else { return 0 };
         if self.partition.is_remote(Offset(from)) {
@@ -84,7 +88,7 @@ impl Hosted {
         self.read(from, limits, (most, true), |read| Ok(read.records.len())).await.unwrap_or(most)
     }
 
-    /// The first offset that is free, if the log has it.
+    /// The first available offset, if it is readable.
     fn next_readable(&self, limits: &Limits) -> Option<i64> {
         let next = self.with(limits, |records, _| records.next_offset(limits))??;
         (next < self.readable_end(limits)?).then_some(next)
@@ -100,7 +104,8 @@ impl Hosted {
         Some(end.0)
     }
 
-    /// Reads the log on the blocking pool. What the log has deleted meanwhile gives the default.
+    /// Reads the log on the blocking pool. Returns `T::default()` if the offset has been deleted in the
+    /// meantime.
     pub(super) async fn read<T: Default + Send + 'static>(
         &self,
         from: i64,
@@ -112,8 +117,9 @@ impl Hosted {
         let isolation = isolation(limits);
         let max_bytes =
             if partition.is_remote(Offset(from)) { max_bytes.min(REMOTE_BYTES) } else { max_bytes };
+
         let read = move || {
-            // Finds damage, which the read reports.
+            // The lookup detects corruption, which the read below reports.
             drop(partition.reader().map(|reader| reader.look_up(Offset(from), max_bytes)));
             match partition.read(Offset(from), max_bytes, isolation, min_one) {
                 Ok(read) => take(read).map(Ok),
@@ -125,22 +131,24 @@ impl Hosted {
     }
 }
 
-/// The batches that have the first `wanted` records from `from` on. Waits for the disk.
+/// Finds the batches that contain the first `remaining` records starting at `from`. Blocks on disk I/O.
 fn scan(read: Read, from: i64, mut wanted: i64) -> io::Result<Found> {
     let mut found = Found { records: read.records, ..Found::default() };
     let mut position = 0;
     let mut window = (0, Bytes::new());
     let mut ahead = HEADER_LEN;
+
     while wanted > 0 && position < found.records.len() {
         if position + HEADER_LEN > window.0 + window.1.len() {
             window =
                 (position, part(&found.records, position..found.records.len().min(position + ahead)).read()?);
         }
         let header = match BatchHeader::parse(window.1.get(position - window.0..).unwrap_or_default()) {
-            // The next read begins at the damage.
+            // Return the valid batches. The next read starts at the corrupt one.
             Err(_) if position > 0 => break,
             header => header.map_err(io::Error::other)?,
         };
+
         let first = header.base_offset;
         let last = header.last_offset();
         let size = header.size_in_bytes();
@@ -150,6 +158,7 @@ fn scan(read: Read, from: i64, mut wanted: i64) -> io::Result<Found> {
                     && (it.first_offset.0..=it.last_offset.0).contains(&first)
             });
         let has_records = header.record_count > 0 && !header.is_control() && !is_aborted;
+
         found.batches.push(Span { first, last, value: has_records });
         found.places.push(position..position + size);
         wanted -= if has_records { last + 1 - first.max(from) } else { 0 };

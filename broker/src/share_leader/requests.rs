@@ -31,22 +31,22 @@ pub trait StateRequest: Request + Send + Sync + Sized + 'static {
     fn response(rows: Rows<Self::Told>) -> Self::Response;
     /// Each row of a response, with its topic, its partition and its error code.
     fn rows_of(response: &Self::Response) -> Vec<((Uuid, i32), i16, &Self::Told)>;
-    /// The partition that a row is about.
+    /// The partition index of a request row.
     fn partition(asked: &Self::Asked) -> i32;
-    /// The row of the response for what a coordinator has decided.
+    /// Builds a response row from the coordinator's result.
     fn row(partition: i32, decided: Result<Self::Told, ErrorCode>) -> Self::Told;
-    /// Decides one row.
+    /// Applies one row to the coordinator's state.
     fn decide(
         states: &mut ShareState,
         key: &Key,
         asked: Self::Asked,
         turn: &mut WriteContext<ShareState>,
     ) -> Result<Self::Told, ErrorCode>;
-    /// Where such requests wait for other brokers.
+    /// Selects the sender for this request type.
     fn sender<C: Connect>(all: &Senders<C>) -> &StateSender<Self, C>;
 }
 
-/// Has this broker's coordinator decide a row.
+/// Executes one row on this broker's coordinator.
 pub fn decide<R: StateRequest>(
     coordinator: &Coordinator<ShareState>,
     key: Key,

@@ -1,4 +1,4 @@
-//! The partitions of one share session. A fetch looks only at the *active* ones (decision 32).
+//! The partitions of one share session. A fetch reads only the *active* ones (decision 32).
 //!
 //! A partition is idle while the group has finished with all its records. Only a change of the log or of the
 //! leadership can end that, and a subscription reports both.
@@ -13,10 +13,10 @@ use ottla_wire::{ErrorCode, Str};
 use super::hosted::{Hosted, isolation};
 use crate::partition::{ChangeFeed, Isolation, Subscription, Waiter};
 
-/// The partitions that may have news, each with its state or the reason why it cannot be read.
+/// The partitions that may have changed, each with its state or the error that prevents reading it.
 pub type ActivePartitions = Vec<(TopicPartition, Result<Arc<Hosted>, ErrorCode>)>;
 
-/// See the module's documentation.
+/// The active and idle partitions of a share session.
 #[derive(Debug, Default)]
 pub struct ShareSessionPartitions {
     active: BTreeMap<TopicPartition, Slot>,
@@ -32,14 +32,15 @@ pub struct ShareSessionPartitions {
 #[derive(Debug, Default)]
 struct Slot {
     hosted: Option<Arc<Hosted>>,
-    /// A partition that the member has forgotten stays while it holds records there.
+    /// False for a forgotten partition, which stays in the session while the member holds locks in it.
     is_fetched: bool,
-    /// The error code of the last response that had this partition.
+    /// The error code of the last response that included this partition.
     told: Option<ErrorCode>,
 }
 
 impl ShareSessionPartitions {
-    /// Adds partitions, and forgets others. Returns how many of those that are fetched are not `known`.
+    /// Applies a request's added and forgotten partitions. Returns the number of fetched partitions that are
+    /// not `known`.
     pub fn change(
         &mut self,
         member: &Str,
@@ -56,30 +57,34 @@ impl ShareSessionPartitions {
                 (slot.is_fetched, slot.told) = (false, None);
             }
         }
+
         self.active.retain(|_, slot| {
             slot.is_fetched || slot.hosted.as_ref().is_some_and(|it| it.is_held_by(member))
         });
         self.active.iter().filter(|(at, slot)| slot.hosted.is_none() && !known(at)).count()
     }
 
-    /// Activates the partitions that have changed, and has `waiter` woken when another one does.
+    /// Activates the partitions that have changed, and registers `waiter` for further changes.
     pub fn refresh(&mut self, limits: &Limits, acl_version: usize, waiter: Option<&Arc<Waiter>>) {
         let reader = (isolation(limits), acl_version);
         if self.reader.replace(reader) != Some(reader) {
             self.activate_all();
         }
+
         let (since, changed) = self.feed.take();
         for id in changed {
             if let Some((at, _)) = self.subscriptions.get(&id) {
                 self.activate(*at);
             }
         }
+
         if let Some(waiter) = waiter.filter(|it| !self.feed.watch(Arc::downgrade(it), since)) {
             waiter.wake();
         }
     }
 
-    /// The active partitions that are fetched. `find` gets the state that the session has, if that is valid.
+    /// The active partitions that are fetched. `find` receives the session's cached state, if it is still
+    /// valid.
     pub fn active(
         &mut self,
         mut find: impl FnMut(TopicPartition, Option<Arc<Hosted>>) -> Result<Arc<Hosted>, ErrorCode>,
@@ -87,7 +92,7 @@ impl ShareSessionPartitions {
         let resolve = |(at, slot): (&TopicPartition, &mut Slot)| {
             let refusal = slot.hosted.take_if(|it| !it.is_valid()).and_then(|it| it.refusal());
             let found = refusal.map_or_else(|| find(*at, slot.hosted.clone()), Err);
-            // A member that may not read for a moment keeps its records.
+            // A member that temporarily cannot read keeps its acquired records.
             slot.hosted = found.as_ref().ok().cloned().or(slot.hosted.take());
             (*at, found)
         };
@@ -99,12 +104,12 @@ impl ShareSessionPartitions {
         !self.idle.is_empty()
     }
 
-    /// Whether the last response about a partition had another error code than this.
+    /// Whether `error` differs from the partition's error code in the last response.
     pub fn is_news(&self, at: &TopicPartition, error: ErrorCode) -> bool {
         self.active.get(at).is_some_and(|slot| slot.told != Some(error))
     }
 
-    /// Records a response about a partition.
+    /// Records the error code sent for a partition.
     pub fn tell(&mut self, at: &TopicPartition, error: ErrorCode) {
         self.activate(*at);
         if let Some(slot) = self.active.get_mut(at) {
@@ -118,6 +123,7 @@ impl ShareSessionPartitions {
         let Some(hosted) = slot.and_then(|it| it.hosted.as_ref()).filter(|it| it.is_drained(limits)) else {
             return;
         };
+
         self.next_id += 1;
         let subscription = hosted.partition.subscribe(&self.feed, self.next_id, isolation(limits));
         // Checked again, because a change just before the subscription is not reported.
@@ -141,7 +147,7 @@ impl ShareSessionPartitions {
             .collect()
     }
 
-    /// Takes over the partitions of the member's former session, without fetching them.
+    /// Inherits the partitions of the member's previous session, without fetching them.
     pub(super) fn inherit(&mut self, held: Vec<(TopicPartition, Arc<Hosted>)>) {
         let slot = |(at, hosted)| (at, Slot { hosted: Some(hosted), ..Slot::default() });
         self.active.extend(held.into_iter().map(slot));

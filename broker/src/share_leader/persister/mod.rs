@@ -1,4 +1,4 @@
-//! Asks the share coordinator of a key, wherever that is, and again while it moves.
+//! Sends state requests to a key's share coordinator, local or remote, and retries if the coordinator moves.
 //!
 //! A retry does not wait for the attempt that it replaces, so that attempt may be handled later. Epochs make
 //! late reads and writes harmless while the group exists. But a deletion has no epoch, it erases the stored
@@ -34,22 +34,22 @@ use crate::config::Config;
 use crate::coordinator::{Coordinator, create_internal_topic};
 use crate::replication::Connections;
 
-/// See the module's documentation.
+/// The client for share coordinators.
 pub struct Persister<C: Connect = Connections> {
     /// This broker's own coordinator.
     pub coordinator: Arc<Coordinator<ShareState>>,
     config: Arc<Config>,
     images: Images,
-    /// Whoever holds this has the topic created.
+    /// Locked while the state topic is being created, so that only one caller tries.
     channel: tokio::sync::Mutex<ControllerChannel>,
     senders: Senders<C>,
     locks: KeyLocks,
 }
 
-/// Where requests of one kind wait for other brokers.
+/// Batches the requests of one type to other brokers.
 pub struct StateSender<R: StateRequest, C: Connect>(Arc<InterBrokerSender<Row<R>, C>>);
 
-/// One for each kind of request.
+/// One sender per request type.
 pub struct Senders<C: Connect> {
     pub(super) initialisations: StateSender<Initialize, C>,
     pub(super) reads: StateSender<Read, C>,
@@ -69,6 +69,7 @@ impl<C: Connect + Clone> Persister<C> {
         fn sender<R: StateRequest, C: Connect + Clone>(connections: &C) -> StateSender<R, C> {
             StateSender(InterBrokerSender::new(connections.clone()))
         }
+
         let senders = Senders {
             initialisations: sender(connections),
             reads: sender(connections),
@@ -79,7 +80,7 @@ impl<C: Connect + Clone> Persister<C> {
         Self { coordinator, config, images, channel: channel.into(), senders, locks: KeyLocks::default() }
     }
 
-    /// Has a group's states begin anew.
+    /// Initializes or resets the state of a group's share partitions.
     pub async fn initialise(
         &self,
         group: &Str,
@@ -103,7 +104,7 @@ impl<C: Connect + Clone> Persister<C> {
         self.ask_all::<Delete, _>(group, partitions.iter().map(row).collect::<Vec<_>>(), drop).await
     }
 
-    /// How far a group is in these partitions.
+    /// Reads a group's progress in these partitions.
     pub async fn summaries(
         &self,
         group: &Str,
@@ -151,7 +152,7 @@ impl<C: Connect + Clone> Persister<C> {
         join_all(asked).await.into_iter().collect()
     }
 
-    /// COORDINATOR_NOT_AVAILABLE if none has answered in time.
+    /// Sends one row, with retries. Fails with COORDINATOR_NOT_AVAILABLE if the retries time out.
     async fn ask<R: StateRequest>(&self, key: &Key, asked: R::Asked) -> Result<R::Told, ErrorCode> {
         let passes = |error| match error {
             // The coordinator's metadata may be behind.
@@ -164,12 +165,14 @@ impl<C: Connect + Clone> Persister<C> {
             ErrorCode::FencedLeaderEpoch => false,
             other => other.is_retriable(),
         };
+
         let guard = &OnceCell::new();
         let asked = &asked;
         let attempt = move || async move {
             let guard = guard.get_or_init(|| self.lock::<R>(key)).await.clone();
             self.ask_once(Row::<R> { key: key.clone(), asked: asked.clone(), _guard: guard }).await
         };
+
         let outcome = patiently(attempt, passes).await;
         outcome.map_err(|error| if passes(error) { ErrorCode::CoordinatorNotAvailable } else { error })
     }
@@ -210,6 +213,7 @@ impl<C: Connect + Clone> Persister<C> {
     async fn create_topic(&self) -> Result<(), ErrorCode> {
         let is_missing = self.images.borrow().topics.by_name(SHARE_STATE_TOPIC).is_none();
         let Some(channel) = self.channel.try_lock().ok().filter(|_| is_missing) else { return Ok(()) };
+
         let created = create_internal_topic(SHARE_STATE_TOPIC, &self.config, channel.clone()).await;
         created.map_err(|_| ErrorCode::CoordinatorNotAvailable)
     }
@@ -220,7 +224,7 @@ fn coordinator(image: &MetadataImage, key: &str) -> Option<i32> {
     leader(image, SHARE_STATE_TOPIC, partition_of(key, count)?)
 }
 
-/// A row of a request on its way.
+/// A queued or in-flight request row.
 struct Row<R: StateRequest> {
     key: Key,
     asked: R::Asked,

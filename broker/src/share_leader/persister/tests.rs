@@ -49,12 +49,14 @@ impl Cluster {
                 }
             });
         }
+
         let first = image(&ports, 7);
         let config = Arc::new(Config::from_overrides(&[]).unwrap());
         let (images, changes) = watch::channel(Arc::clone(&first));
         let addresses = Arc::new(move || Arc::clone(&first));
         let connections = Connections::new(addresses, "L".into(), "test".into(), LONG, Default::default());
         let channel = ControllerChannel::new(ControllerHandle::detached(), "test".into(), LONG);
+
         let own = config.group.share.coordinator;
         let local = Coordinator::new(config.node_id, own, ShareState::settings(&own), Box::new(|_, _| {}));
         let persister = Arc::new(Persister::new(config, changes, channel, &connections, Arc::new(local)));
@@ -90,6 +92,7 @@ fn image(ports: &[u16], leader: i32) -> Arc<MetadataImage> {
         let end_points = vec![BrokerEndpoint { name, host, port: *port, ..Default::default() }];
         MetadataRecord::RegisterBroker(RegisterBrokerRecord { broker_id, end_points, ..Default::default() })
     };
+
     let topic_id = STATE_TOPIC_ID;
     let replicas = BROKERS.to_vec();
     let isr = BROKERS.to_vec();
@@ -99,6 +102,7 @@ fn image(ports: &[u16], leader: i32) -> Arc<MetadataImage> {
         MetadataRecord::Topic(TopicRecord { name: SHARE_STATE_TOPIC.into(), topic_id, ..Default::default() }),
         MetadataRecord::Partition(partition),
     ];
+
     let mut image = MetadataImage::default();
     for record in BROKERS.into_iter().zip(ports).map(broker).chain(topic) {
         image.apply(&record).unwrap();
@@ -110,12 +114,14 @@ async fn serve(node: i32, mut stream: TcpStream, arrived: mpsc::UnboundedSender<
     fn success<R: StateRequest<Told: Default>>() -> R::Response {
         R::response(vec![(TOPIC_ID, vec![R::Told::default()])])
     }
+
     while let Ok(length) = stream.read_u32().await {
         let mut frame = vec![0; usize::try_from(length).unwrap()];
         stream.read_exact(&mut frame).await.unwrap();
         let (header, _) = decode_request_header(frame.into()).unwrap();
         let key = ApiKey::try_from(header.request_api_key).unwrap();
         let id = header.correlation_id;
+
         let response = if key == ApiKey::ApiVersions {
             let offer = |key: ApiKey| ApiVersion { api_key: key.code(), ..Default::default() };
             let api_keys = [Initialize::KEY, Delete::KEY].map(offer).to_vec();

@@ -26,11 +26,11 @@ impl Limits {
     pub(super) fn of(image: &SecurityImage) -> Self {
         let mut limits = Self::default();
         for (entity, values) in &image.quotas {
-            let holder = |kind: &str| {
+            let entity_name = |kind: &str| {
                 let (_, name) = entity.iter().find(|(found, _)| &**found == kind)?;
                 Some(name.clone().map_or(Holder::Default, Holder::Named))
             };
-            let key = (holder("user"), holder("client-id"));
+            let key = (entity_name("user"), entity_name("client-id"));
             for kind in QuotaKind::ALL {
                 if let Some(value) = values.get(kind.key()).filter(|value| value.is_finite()) {
                     limits.0.entry(kind).or_default().insert(key.clone(), *value);
@@ -68,8 +68,8 @@ impl Limits {
             let key = (user.clone(), client.clone());
             limits.get(&key).map(|limit| (key, *limit))
         })?;
-        let payer = Payer { user: key.0.map(|_| user.clone()), client: key.1.map(|_| client) };
-        Some((payer, limit))
+        let entity = Payer { user: key.0.map(|_| user.clone()), client: key.1.map(|_| client) };
+        Some((entity, limit))
     }
 }
 
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_most_special_limit_holds_and_is_shared_by_whom_it_names() {
+    fn the_most_specific_quota_applies_and_determines_the_entity() {
         let mut image = SecurityImage::default();
         let mut set = |entity: &[(&'static str, Option<&'static str>)], rate: f64| {
             let entity =
@@ -96,13 +96,13 @@ mod tests {
 
         let limits = Limits::of(&image);
         let find = |user: &'static str, client: &str| {
-            let (payer, limit) = limits.find(QuotaKind::Produce, &Str::from(user), client).unwrap();
-            (limit, payer.user.is_some(), payer.client.is_some())
+            let (charged, limit) = limits.find(QuotaKind::Produce, &Str::from(user), client).unwrap();
+            (limit, charged.user.is_some(), charged.client.is_some())
         };
         assert_eq!(find("u", "c"), (6.0, true, true));
         assert_eq!(find("u", "x"), (5.0, true, false));
         assert_eq!(find("v", "d"), (4.0, true, true));
-        assert_eq!(find("v", "c"), (3.0, true, false), "a default of users goes before a client id");
+        assert_eq!(find("v", "c"), (3.0, true, false), "the user default overrides a client ID");
 
         image.quotas.retain(|entity, _| entity.len() == 1 && &*entity[0].0 == "client-id");
         let limits = Limits::of(&image);

@@ -8,7 +8,7 @@ mod addresses;
 mod entities;
 mod limits;
 mod mutations;
-#[expect(clippy::disallowed_methods, reason = "holds a connection for some time")]
+#[expect(clippy::disallowed_methods, reason = "mutes a connection until a deadline")]
 mod mute;
 mod rate;
 mod replication;
@@ -108,8 +108,8 @@ impl Quotas {
 
     /// Undoes the recording of `bytes`, for a response that is not sent.
     pub fn take_back(&self, kind: QuotaKind, user: &Str, client: &str, bytes: usize) {
-        let Some((payer, _)) = self.limits.load().find(kind, user, client) else { return };
-        if let Some(rate) = self.rates.lock().get_mut(&(kind, payer)) {
+        let Some((entity, _)) = self.limits.load().find(kind, user, client) else { return };
+        if let Some(rate) = self.rates.lock().get_mut(&(kind, entity)) {
             rate.take_back(float(bytes));
         }
     }
@@ -118,13 +118,9 @@ impl Quotas {
     /// quota.
     pub fn largest(&self, kind: QuotaKind, user: &Str, client: &str) -> Option<usize> {
         let (_, limit) = self.limits.load().find(kind, user, client)?;
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "saturates, which is what is wanted"
-        )]
-        let most = self.window.holds(limit) as usize;
-        Some(most)
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "saturation is intended")]
+        let max_bytes = self.window.holds(limit) as usize;
+        Some(max_bytes)
     }
 
     /// Whether any `request_percentage` quota is configured.
@@ -143,7 +139,7 @@ impl Quotas {
     /// THROTTLING_QUOTA_EXCEEDED.
     pub fn mutations(&self, user: &Str, client: &str, strict: bool) -> MutationQuota {
         match self.limits.load().find(QuotaKind::Mutations, user, client) {
-            Some((payer, rate)) => MutationQuota::new(&self.buckets, payer, rate, strict),
+            Some((entity, rate)) => MutationQuota::new(&self.buckets, entity, rate, strict),
             None => MutationQuota::unlimited(),
         }
     }
@@ -154,10 +150,12 @@ impl Quotas {
     }
 
     fn count(&self, kind: QuotaKind, user: &Str, client: &str, amount: f64, now: Instant) -> Duration {
-        let Some((payer, limit)) = self.limits.load().find(kind, user, client) else { return Duration::ZERO };
+        let Some((entity, limit)) = self.limits.load().find(kind, user, client) else {
+            return Duration::ZERO;
+        };
 
         let mut rates = self.rates.lock();
-        let rate = rates.of((kind, payer), |rate| rate.is_silent(self.window, now));
+        let rate = rates.of((kind, entity), |rate| rate.is_silent(self.window, now));
         rate.record(amount, self.window, now);
         rate.throttle(limit, self.window, now)
     }

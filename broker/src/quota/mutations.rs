@@ -45,22 +45,24 @@ impl MutationQuota {
         Self::default()
     }
 
-    pub(super) fn new(buckets: &Arc<Buckets>, payer: Payer, rate: f64, strict: bool) -> Self {
+    pub(super) fn new(buckets: &Arc<Buckets>, entity: Payer, rate: f64, strict: bool) -> Self {
         let buckets = Arc::clone(buckets);
-        Self(Some(Arc::new(Charged { buckets, payer, rate, strict, pause: Mutex::default() })))
+        Self(Some(Arc::new(Charged { buckets, payer: entity, rate, strict, pause: Mutex::default() })))
     }
 
     /// The remaining throttle time.
     pub fn pause(&self, now: Instant) -> Duration {
-        let pause = self.0.as_ref().and_then(|charged| *charged.pause.lock());
-        pause.map_or(Duration::ZERO, |(pause, at)| pause.saturating_sub(now.saturating_duration_since(at)))
+        let throttle = self.0.as_ref().and_then(|quota| *quota.pause.lock());
+        throttle.map_or(Duration::ZERO, |(throttle, at)| {
+            throttle.saturating_sub(now.saturating_duration_since(at))
+        })
     }
 }
 
 impl MutationLimit for MutationQuota {
     /// If the quota is not strict, all changes pass and the client is only throttled.
     fn charge(&self, mutations: usize, now: Instant) -> Result<(), QuotaExceeded> {
-        self.0.as_ref().map_or(Ok(()), |charged| charged.charge(mutations, now))
+        self.0.as_ref().map_or(Ok(()), |quota| quota.charge(mutations, now))
     }
 }
 
@@ -91,15 +93,15 @@ mod tests {
 
     fn quota(strict: bool) -> MutationQuota {
         let window = Window { sample: Duration::from_secs(1), samples: 10 };
-        let payer = Payer { user: None, client: Some("c".into()) };
-        MutationQuota::new(&Arc::new(Buckets::new(window)), payer, 1.0, strict)
+        let entity = Payer { user: None, client: Some("c".into()) };
+        MutationQuota::new(&Arc::new(Buckets::new(window)), entity, 1.0, strict)
     }
 
     #[test]
-    fn strict_ones_refuse_what_comes_after_the_debt() {
+    fn a_strict_quota_rejects_mutations_while_overdrawn() {
         let quota = quota(true);
         let now = Instant::now();
-        assert_eq!(quota.charge(15, now), Ok(()), "what goes beyond is let through once");
+        assert_eq!(quota.charge(15, now), Ok(()), "the first overdraft is allowed");
         assert_eq!(quota.pause(now), Duration::ZERO);
 
         assert_eq!(quota.charge(1, now), Err(QuotaExceeded));
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn others_only_slow_down() {
+    fn a_permissive_quota_only_throttles() {
         let quota = quota(false);
         let now = Instant::now();
         assert_eq!((quota.charge(15, now), quota.pause(now)), (Ok(()), Duration::from_secs(5)));

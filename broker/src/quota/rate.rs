@@ -99,11 +99,11 @@ mod tests {
     const WINDOW: Window = Window { sample: Duration::from_secs(1), samples: 11 };
 
     #[test]
-    fn a_burst_is_paid_for_over_the_window() {
+    fn a_burst_is_averaged_over_the_window() {
         let start = Instant::now();
         let mut rate = Rate::default();
         rate.record(10_000.0, WINDOW, start);
-        assert_eq!(rate.throttle(1000.0, WINDOW, start), Duration::ZERO, "ten seconds are credit");
+        assert_eq!(rate.throttle(1000.0, WINDOW, start), Duration::ZERO, "ten seconds' worth is allowed");
 
         rate.record(5_000.0, WINDOW, start);
         assert_eq!(rate.throttle(1000.0, WINDOW, start), Duration::from_secs(5));
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_sent_is_not_paid_for() {
+    fn unrecorded_bytes_cause_no_throttling() {
         let now = Instant::now();
         let mut rate = Rate::default();
         rate.record(20_000.0, WINDOW, now);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_of_one_sample_is_as_long_as_that() {
+    fn a_single_sample_window_spans_the_whole_sample() {
         let window = Window { sample: Duration::from_secs(2), samples: 1 };
         let now = Instant::now();
         let mut rate = Rate::default();

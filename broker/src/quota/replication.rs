@@ -95,19 +95,19 @@ impl ReplicationQuota {
 
     /// Counts bytes, if there is a limit.
     pub fn record(&self, bytes: usize, now: Millis) {
-        let mut measured = self.measured.lock();
-        if measured.limit.is_some() {
-            measured.rate.record(super::float(bytes), self.window, self.instant(now));
+        let mut state = self.measured.lock();
+        if state.limit.is_some() {
+            state.rate.record(super::float(bytes), self.window, self.instant(now));
         }
     }
 
     /// Whether the rate is above its limit.
     pub fn is_exceeded(&self, now: Millis) -> bool {
-        let mut measured = self.measured.lock();
+        let mut state = self.measured.lock();
         #[expect(clippy::cast_precision_loss, reason = "rates are below 2^52")]
-        let Some(limit) = measured.limit.map(|limit| limit as f64) else { return false };
+        let Some(limit) = state.limit.map(|limit| limit as f64) else { return false };
 
-        let (sum, elapsed) = measured.rate.sum(self.window, self.instant(now));
+        let (sum, elapsed) = state.rate.sum(self.window, self.instant(now));
         sum / elapsed.max(self.window.sample).max(Duration::from_millis(1)).as_secs_f64() > limit
     }
 }
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_rate_is_held_until_it_has_come_down() {
+    fn stays_exceeded_until_the_average_rate_drops_to_the_limit() {
         let quota = quota(100);
         let start = Millis(0);
         assert!(!quota.is_exceeded(start));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_of_nothing_holds_what_follows_the_first_byte() {
+    fn a_zero_limit_is_exceeded_by_the_first_byte() {
         let quota = quota(0);
         let start = Millis(0);
         assert!(!quota.is_exceeded(start));

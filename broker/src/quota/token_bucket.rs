@@ -16,17 +16,17 @@ pub(super) struct TokenBucket {
 impl TokenBucket {
     /// Takes tokens, even if there are not enough.
     pub(super) fn take(&mut self, tokens: f64, rate: f64, window: Window, now: Instant) {
-        let left = self.left(rate, window, now);
-        (self.state, self.rate) = (Some((left - tokens, now)), rate);
+        let balance = self.left(rate, window, now);
+        (self.state, self.rate) = (Some((balance - tokens, now)), rate);
     }
 
     /// The time until the balance is no longer negative.
     pub(super) fn debt(&self, rate: f64, window: Window, now: Instant) -> Duration {
-        let left = self.left(rate, window, now);
-        if left >= 0.0 {
+        let balance = self.left(rate, window, now);
+        if balance >= 0.0 {
             return Duration::ZERO;
         }
-        pause(-left / rate)
+        pause(-balance / rate)
     }
 
     /// Whether the bucket is full, as a new one is.
@@ -54,13 +54,13 @@ mod tests {
     const WINDOW: Window = Window { sample: Duration::from_secs(1), samples: 10 };
 
     #[test]
-    fn a_burst_is_free_and_debt_is_paid_at_the_rate() {
+    fn allows_a_burst_and_then_throttles_until_refilled() {
         let start = Instant::now();
         let mut bucket = TokenBucket::default();
         assert!(bucket.is_full(WINDOW, start));
 
         bucket.take(20.0, 2.0, WINDOW, start);
-        assert_eq!(bucket.debt(2.0, WINDOW, start), Duration::ZERO, "ten seconds are the burst");
+        assert_eq!(bucket.debt(2.0, WINDOW, start), Duration::ZERO, "the burst is ten seconds' worth");
 
         bucket.take(6.0, 2.0, WINDOW, start);
         assert_eq!(bucket.debt(2.0, WINDOW, start), Duration::from_secs(3));
@@ -74,7 +74,7 @@ mod tests {
         assert_eq!(
             bucket.debt(2.0, WINDOW, after),
             Duration::from_millis(500),
-            "it is never fuller than full"
+            "refills stop at the capacity"
         );
     }
 }

@@ -46,14 +46,14 @@ impl Hosted {
                 .send_all(topic, span, limits)
                 .await
                 .map_err(|error| (error.is_retriable(), error.to_string())),
-            Some(fault) => Err((false, fault)),
+            Some(problem) => Err((false, problem)),
         };
-        let Err((passes, reason)) = sent else { return Ok(()) };
+        let Err((is_retriable, reason)) = sent else { return Ok(()) };
 
         let group = &self.key.group;
         let partition = self.partition.name();
         let Span { first, last, .. } = span;
-        if passes {
+        if is_retriable {
             warn!(%group, %partition, first, last, %topic, reason, "failed to write to the dead-letter queue topic; retrying");
             return Err(ErrorCode::LeaderNotAvailable);
         }
@@ -77,7 +77,7 @@ impl Hosted {
             }
 
             let last = copies.keys().next_back().copied().unwrap_or(span.last);
-            let letter = |offset| {
+            let dlq_record = |offset| {
                 let (key, value) = copies.remove(&offset).unwrap_or_default();
                 Record {
                     timestamp: clock::now().0,
@@ -86,14 +86,14 @@ impl Hosted {
                     headers: self.headers(offset, span.value, limits),
                 }
             };
-            self.home.post(topic, self.key.partition, (first..=last).map(letter).collect()).await?;
+            self.home.post(topic, self.key.partition, (first..=last).map(dlq_record).collect()).await?;
             first = last + 1;
         }
         Ok(())
     }
 
     fn headers(&self, offset: i64, deliveries: i16, limits: &Limits) -> Vec<(Str, Option<Bytes>)> {
-        let why = match deliveries >= limits.deliveries {
+        let message = match deliveries >= limits.deliveries {
             true => "Offset delivery count exceeded the threshold.",
             false => "Offset rejected by client.",
         };
@@ -103,7 +103,7 @@ impl Hosted {
             ("__dlq.errors.offset", offset.to_string()),
             ("__dlq.errors.group", self.key.group.to_string()),
             ("__dlq.errors.delivery.count", deliveries.to_string()),
-            ("__dlq.errors.message", why.to_owned()),
+            ("__dlq.errors.message", message.to_owned()),
         ];
         all.into_iter().map(|(name, value)| (Str::from_static(name), Some(value.into()))).collect()
     }
@@ -114,12 +114,13 @@ impl Sharing {
     /// group could write to any topic.
     fn fault_of(&self, topic: &Str) -> Option<String> {
         let image = self.image();
-        let own = &self.config.group.share;
-        let set = |key| self.dynamic(&image, key);
-        let prefix =
-            set("errors.deadletterqueue.topic.name.prefix").unwrap_or_else(|| own.dead_letter_prefix.clone());
-        let creates = set("errors.deadletterqueue.auto.create.topics.enable");
-        let creates = creates.map_or(own.creates_dead_letter_topics, |it| it.eq_ignore_ascii_case("true"));
+        let share_config = &self.config.group.share;
+        let dynamic = |key| self.dynamic(&image, key);
+        let prefix = dynamic("errors.deadletterqueue.topic.name.prefix")
+            .unwrap_or_else(|| share_config.dead_letter_prefix.clone());
+        let auto_create = dynamic("errors.deadletterqueue.auto.create.topics.enable");
+        let auto_create = auto_create
+            .map_or(share_config.creates_dead_letter_topics, |value| value.eq_ignore_ascii_case("true"));
 
         match image.topics.by_name(topic) {
             _ if topic.starts_with("__") || !topic.starts_with(&prefix) => Some(format!(
@@ -129,7 +130,7 @@ impl Sharing {
             Some(_) if !topic_config(&self.config, &image, topic).takes_dead_letters => {
                 Some(format!("the topic requires the config {ENABLED}=true"))
             }
-            None if !creates => Some(format!("the topic does not exist: create it with {ENABLED}=true")),
+            None if !auto_create => Some(format!("the topic does not exist: create it with {ENABLED}=true")),
             _ => None,
         }
     }
@@ -141,22 +142,30 @@ impl Sharing {
 
     /// Writes DLQ records in order. A record that is too large for the topic is written without its key and
     /// value.
-    async fn post(&self, topic: &Str, from: i32, letters: Vec<Record>) -> Result<(), ErrorCode> {
-        let mut waiting = vec![letters];
-        while let Some(mut letters) = waiting.pop() {
+    async fn post(&self, topic: &Str, source_partition: i32, records: Vec<Record>) -> Result<(), ErrorCode> {
+        let mut pending = vec![records];
+        while let Some(mut records) = pending.pop() {
             let mut batch = BatchBuilder::new(0);
-            letters.iter().cloned().for_each(|letter| batch.push(letter));
+            records.iter().cloned().for_each(|record| batch.push(record));
             let batch = batch.build();
 
-            match patiently(|| self.post_once(topic, from, batch.clone()), ErrorCode::is_retriable).await {
-                Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) if letters.len() > 1 => {
-                    waiting.extend([letters.split_off(letters.len() / 2), letters]);
+            match patiently(
+                || self.post_once(topic, source_partition, batch.clone()),
+                ErrorCode::is_retriable,
+            )
+            .await
+            {
+                Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) if records.len() > 1 => {
+                    pending.extend([records.split_off(records.len() / 2), records]);
                 }
                 Err(ErrorCode::MessageTooLarge)
-                    if letters.iter().any(|it| it.key.is_some() || it.value.is_some()) =>
+                    if records.iter().any(|record| record.key.is_some() || record.value.is_some()) =>
                 {
-                    waiting.push(
-                        letters.into_iter().map(|it| Record { key: None, value: None, ..it }).collect(),
+                    pending.push(
+                        records
+                            .into_iter()
+                            .map(|record| Record { key: None, value: None, ..record })
+                            .collect(),
                     );
                 }
                 outcome => outcome?,
@@ -165,25 +174,27 @@ impl Sharing {
         Ok(())
     }
 
-    async fn post_once(&self, topic: &Str, from: i32, batch: Bytes) -> Result<(), ErrorCode> {
+    async fn post_once(&self, topic: &Str, source_partition: i32, batch: Bytes) -> Result<(), ErrorCode> {
         let image = self.image();
         let Some(found) = image.topics.by_name(topic) else {
             return self.create(topic).await.and(Err(ErrorCode::UnknownTopicOrPartition));
         };
 
-        let partition = from.checked_rem(i32::try_from(found.partitions.len()).unwrap_or(1)).unwrap_or(0);
+        let partition =
+            source_partition.checked_rem(i32::try_from(found.partitions.len()).unwrap_or(1)).unwrap_or(0);
         let node = leader(&image, topic, partition).ok_or(ErrorCode::LeaderNotAvailable)?;
         if node != self.config.node_id {
-            let parcel = Parcel { topic: topic.clone(), topic_id: found.id, partition, batch };
-            return self.letters.ask(node, parcel).await.unwrap_or(Err(ErrorCode::NetworkException));
+            let item = Parcel { topic: topic.clone(), topic_id: found.id, partition, batch };
+            return self.letters.ask(node, item).await.unwrap_or(Err(ErrorCode::NetworkException));
         }
 
-        let here = self.partitions.find(topic, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let epoch = LeaderEpoch(here.leadership().epoch);
-        let append = here
-            .append_unless_blocked(|it| it.append(batch, Origin::Client, RequiredAcks::All, clock::now()));
-        let appended = append.await.map_err(|it| it.code())?;
-        here.wait_committed_under(epoch, appended.last_offset.plus(1)).await.map_err(|it| it.code())
+        let local = self.partitions.find(topic, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let epoch = LeaderEpoch(local.leadership().epoch);
+        let append = local.append_unless_blocked(|replica| {
+            replica.append(batch, Origin::Client, RequiredAcks::All, clock::now())
+        });
+        let appended = append.await.map_err(|error| error.code())?;
+        local.wait_committed_under(epoch, appended.last_offset.plus(1)).await.map_err(|error| error.code())
     }
 
     async fn create(&self, name: &Str) -> Result<(), ErrorCode> {
@@ -205,7 +216,7 @@ impl Sharing {
             CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
         let response =
             self.channel.clone().call(move |_| request).await.map_err(|_| ErrorCode::NotController)?;
-        match told(response.topics.first().map(|it| &it.error_code)) {
+        match told(response.topics.first().map(|result| &result.error_code)) {
             ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
             error => Err(error),
         }
@@ -253,16 +264,16 @@ impl BatchedRequest for Parcel {
 
     fn key(&self) {}
 
-    fn request(parcels: &[Self]) -> ProduceRequest {
-        let topic = |it: &Self| {
+    fn request(items: &[Self]) -> ProduceRequest {
+        let topic = |item: &Self| {
             let row = PartitionProduceData {
-                index: it.partition,
-                records: Some(it.batch.clone().into()),
+                index: item.partition,
+                records: Some(item.batch.clone().into()),
                 ..Default::default()
             };
             TopicProduceData {
-                name: it.topic.clone(),
-                topic_id: it.topic_id,
+                name: item.topic.clone(),
+                topic_id: item.topic_id,
                 partition_data: vec![row],
                 ..Default::default()
             }
@@ -270,14 +281,19 @@ impl BatchedRequest for Parcel {
         ProduceRequest {
             acks: -1,
             timeout_ms: TIMEOUT_MS,
-            topic_data: parcels.iter().map(topic).collect(),
+            topic_data: items.iter().map(topic).collect(),
             ..Default::default()
         }
     }
 
     fn answers(_: &[Self], response: &ProduceResponse) -> Vec<Self::Answer> {
         let error = told(
-            response.responses.iter().flat_map(|it| &it.partition_responses).map(|it| &it.error_code).next(),
+            response
+                .responses
+                .iter()
+                .flat_map(|topic| &topic.partition_responses)
+                .map(|row| &row.error_code)
+                .next(),
         );
         vec![if error.is_error() { Err(error) } else { Ok(()) }]
     }

@@ -21,13 +21,13 @@ impl Sharing {
     pub async fn end_of(&self, topic: &Str, partition: i32) -> Result<i64, ErrorCode> {
         let node = leader(&self.image(), topic, partition).ok_or(ErrorCode::LeaderNotAvailable)?;
         if node == self.config.node_id {
-            let here = self.partitions.find(topic, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
-            return Ok(here.high_watermark().0);
+            let local = self.partitions.find(topic, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
+            return Ok(local.high_watermark().0);
         }
 
-        let asked =
+        let response =
             tokio::time::timeout(RETRY_TIMEOUT, self.ends.ask(node, Question(topic.clone(), partition)));
-        asked.await.ok().flatten().unwrap_or(Err(ErrorCode::NetworkException))
+        response.await.ok().flatten().unwrap_or(Err(ErrorCode::NetworkException))
     }
 }
 
@@ -44,9 +44,9 @@ impl BatchedRequest for Question {
         (self.0.clone(), self.1)
     }
 
-    fn request(questions: &[Self]) -> ListOffsetsRequest {
+    fn request(queries: &[Self]) -> ListOffsetsRequest {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
-        for (name, partition_index) in questions.iter().map(BatchedRequest::key) {
+        for (name, partition_index) in queries.iter().map(BatchedRequest::key) {
             let row = ListOffsetsPartition { partition_index, timestamp: LATEST, ..Default::default() };
             topics.entry(name).or_default().push(row);
         }
@@ -59,17 +59,17 @@ impl BatchedRequest for Question {
         }
     }
 
-    fn answers(questions: &[Self], response: &ListOffsetsResponse) -> Vec<Self::Answer> {
+    fn answers(queries: &[Self], response: &ListOffsetsResponse) -> Vec<Self::Answer> {
         let rows = response
             .topics
             .iter()
-            .flat_map(|it| it.partitions.iter().map(|row| ((&it.name, row.partition_index), row)));
+            .flat_map(|topic| topic.partitions.iter().map(|row| ((&topic.name, row.partition_index), row)));
         let rows: HashMap<_, _> = rows.collect();
 
-        let answer = |Self(topic, partition): &Self| match rows.get(&(topic, *partition)) {
+        let result_for = |Self(topic, partition): &Self| match rows.get(&(topic, *partition)) {
             Some(row) if row.error_code == 0 => Ok(row.offset),
             other => Err(told(other.map(|row| &row.error_code))),
         };
-        questions.iter().map(answer).collect()
+        queries.iter().map(result_for).collect()
     }
 }

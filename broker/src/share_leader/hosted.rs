@@ -60,15 +60,23 @@ enum Phase {
 
 impl Hosted {
     /// Starts loading the state in the background.
-    pub(super) fn load(home: Arc<Sharing>, key: Key, partition: Arc<Partition>) -> Arc<Self> {
+    pub(super) fn load(manager: Arc<Sharing>, key: Key, partition: Arc<Partition>) -> Arc<Self> {
         let leader_epoch = partition.leadership().epoch;
-        let (inner, reading, storing) = Default::default();
-        let hosted = Arc::new(Self { home, key, partition, leader_epoch, inner, reading, storing });
+        let (inner, read_lock, write_lock) = Default::default();
+        let hosted = Arc::new(Self {
+            home: manager,
+            key,
+            partition,
+            leader_epoch,
+            inner,
+            reading: read_lock,
+            storing: write_lock,
+        });
 
-        let wanted = Arc::downgrade(&hosted);
+        let weak = Arc::downgrade(&hosted);
         tokio::spawn(async move {
-            while let Some(hosted) = wanted.upgrade().filter(|it| it.is_valid()) {
-                let _turn = hosted.home.loads.acquire().await;
+            while let Some(hosted) = weak.upgrade().filter(|hosted| hosted.is_valid()) {
+                let _permit = hosted.home.loads.acquire().await;
                 match Box::pin(hosted.read_state()).await {
                     // Retry, because clients do not expect this error in a fetch response.
                     Err(ErrorCode::CoordinatorNotAvailable) => tokio::time::sleep(LONGEST_PAUSE).await,
@@ -113,8 +121,8 @@ impl Hosted {
         spans: &[Span<Acknowledgement>],
         limits: &Limits,
     ) -> Result<(), ErrorCode> {
-        let taken = self.with(limits, |records, now| records.acknowledge(member, spans, limits, now));
-        taken.unwrap_or(Err(ErrorCode::InvalidRecordState))
+        let result = self.with(limits, |records, now| records.acknowledge(member, spans, limits, now));
+        result.unwrap_or(Err(ErrorCode::InvalidRecordState))
     }
 
     /// Waits until all changes so far are persisted.
@@ -211,9 +219,9 @@ impl Hosted {
             inner.is_settling = true;
             let hosted = Arc::clone(self);
             tokio::spawn(async move {
-                let has_worked = Box::pin(hosted.settle_once()).await.is_ok();
+                let succeeded = Box::pin(hosted.settle_once()).await.is_ok();
                 hosted.inner.lock().is_settling = false;
-                if has_worked {
+                if succeeded {
                     hosted.settle();
                 }
             });
@@ -231,10 +239,11 @@ impl Hosted {
     }
 
     async fn store_changes(&self) -> Result<(), ErrorCode> {
-        let (wanted, _) = self.look(|records, _| records.versions())?;
-        let _turn = self.storing.lock().await;
-        let due =
-            self.look(|records, epoch| (records.versions().1 < wanted).then(|| (records.update(), epoch)))?;
+        let (target_version, _) = self.look(|records, _| records.versions())?;
+        let _guard = self.storing.lock().await;
+        let due = self.look(|records, epoch| {
+            (records.versions().1 < target_version).then(|| (records.update(), epoch))
+        })?;
         let Some((update, state_epoch)) = due else { return Ok(()) };
 
         match self.write(state_epoch, &update).await {
@@ -250,8 +259,8 @@ impl Hosted {
     /// A re-created group reuses state epochs, so the share coordinator cannot fence a write that is based on
     /// the deleted group's state. Such a write would make the new group skip records.
     async fn write(&self, state_epoch: i32, update: &Update) -> Result<(), ErrorCode> {
-        let is_in_doubt = std::mem::take(&mut self.inner.lock().is_in_doubt);
-        if is_in_doubt {
+        let needs_verification = std::mem::take(&mut self.inner.lock().is_in_doubt);
+        if needs_verification {
             let stored = Box::pin(self.home.persister.read(&self.key, self.leader_epoch)).await?;
             if (stored.state_epoch, stored.start_offset) != (state_epoch, self.inner.lock().stored_start) {
                 return Err(ErrorCode::FencedStateEpoch);
@@ -297,7 +306,7 @@ impl Hosted {
                 Ok(found
                     .await
                     .map_err(|_| ErrorCode::KafkaStorageError)?
-                    .map_or(end, |it| it.offset.0.min(end)))
+                    .map_or(end, |record| record.offset.0.min(end)))
             }
         }
     }

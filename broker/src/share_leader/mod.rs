@@ -146,20 +146,20 @@ impl std::fmt::Debug for Sharing {
 /// Retries `attempt` with exponential backoff while its error `is_retriable`, for up to `RETRY_TIMEOUT`.
 async fn patiently<T, A>(
     mut attempt: impl FnMut() -> A,
-    passes: impl Fn(ErrorCode) -> bool,
+    is_retriable: impl Fn(ErrorCode) -> bool,
 ) -> Result<T, ErrorCode>
 where
     A: Future<Output = Result<T, ErrorCode>>,
 {
     let deadline = Instant::now() + RETRY_TIMEOUT;
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = FIRST_PAUSE;
     loop {
         match tokio::time::timeout_at(deadline, attempt()).await.unwrap_or(Err(ErrorCode::RequestTimedOut)) {
-            Err(error) if passes(error) && Instant::now() + pause < deadline => {
-                tokio::time::sleep(pause).await;
+            Err(error) if is_retriable(error) && Instant::now() + backoff < deadline => {
+                tokio::time::sleep(backoff).await;
             }
             outcome => return outcome,
         }
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        backoff = (backoff * 2).min(LONGEST_PAUSE);
     }
 }

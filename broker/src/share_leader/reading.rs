@@ -47,31 +47,31 @@ impl Hosted {
     /// The log cannot be read.
     pub async fn fetch(
         self: &Arc<Self>,
-        wish: &AcquireRequest,
+        request: &AcquireRequest,
         limits: &Limits,
         (max_bytes, min_one): (usize, bool),
     ) -> Result<Fetched, ErrorCode> {
         let mut fetched = Fetched::default();
         let mut last = None;
         if self.next_readable(limits).is_some() {
-            let _turn = self.reading.lock().await;
+            let _guard = self.reading.lock().await;
             // A round may find nothing but markers and aborted batches.
             while fetched.acquired.is_empty()
                 && let Some(from) =
                     self.next_readable(limits).filter(|from| last.replace(*from) != Some(*from))
             {
-                let wanted = self.with(limits, |it, _| it.reach(from, wish.records)).unwrap_or(0);
-                let read =
-                    self.read(from, limits, (max_bytes, min_one), move |read| scan(read, from, wanted));
-                let found = match read.await {
+                let count = self.with(limits, |records, _| records.reach(from, request.records)).unwrap_or(0);
+                let read = self.read(from, limits, (max_bytes, min_one), move |read| scan(read, from, count));
+                let scanned = match read.await {
                     // Tiered storage wakes the request when the records arrive.
                     Err(ErrorCode::ReplicaNotAvailable) => break,
-                    found => found?,
+                    scanned => scanned?,
                 };
 
-                let acquired =
-                    self.with(limits, |it, now| it.acquire(wish, from, &found.batches, limits, now));
-                fetched = found.around(acquired.unwrap_or_default());
+                let acquired = self.with(limits, |records, now| {
+                    records.acquire(request, from, &scanned.batches, limits, now)
+                });
+                fetched = scanned.around(acquired.unwrap_or_default());
             }
         }
 
@@ -80,12 +80,12 @@ impl Hosted {
     }
 
     /// The number of bytes that a fetch would find, up to about `max_bytes`.
-    pub async fn readable_bytes(&self, limits: &Limits, most: usize) -> usize {
+    pub async fn readable_bytes(&self, limits: &Limits, max_bytes: usize) -> usize {
         let Some(from) = self.next_readable(limits) else { return 0 };
         if self.partition.is_remote(Offset(from)) {
-            return most;
+            return max_bytes;
         }
-        self.read(from, limits, (most, true), |read| Ok(read.records.len())).await.unwrap_or(most)
+        self.read(from, limits, (max_bytes, true), |read| Ok(read.records.len())).await.unwrap_or(max_bytes)
     }
 
     /// The first available offset, if it is readable.
@@ -111,7 +111,7 @@ impl Hosted {
         from: i64,
         limits: &Limits,
         (max_bytes, min_one): (usize, bool),
-        take: impl FnOnce(Read) -> io::Result<T> + Send + 'static,
+        process: impl FnOnce(Read) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
         let partition = Arc::clone(&self.partition);
         let isolation = isolation(limits);
@@ -122,7 +122,7 @@ impl Hosted {
             // The lookup detects corruption, which the read below reports.
             drop(partition.reader().map(|reader| reader.look_up(Offset(from), max_bytes)));
             match partition.read(Offset(from), max_bytes, isolation, min_one) {
-                Ok(read) => take(read).map(Ok),
+                Ok(read) => process(read).map(Ok),
                 Err(PartitionError::OffsetOutOfRange(_)) => Ok(Ok(T::default())),
                 Err(error) => Ok(Err(error.code())),
             }
@@ -132,16 +132,18 @@ impl Hosted {
 }
 
 /// Finds the batches that contain the first `remaining` records starting at `from`. Blocks on disk I/O.
-fn scan(read: Read, from: i64, mut wanted: i64) -> io::Result<Found> {
-    let mut found = Found { records: read.records, ..Found::default() };
+fn scan(read: Read, from: i64, mut remaining: i64) -> io::Result<Found> {
+    let mut scanned = Found { records: read.records, ..Found::default() };
     let mut position = 0;
     let mut window = (0, Bytes::new());
     let mut ahead = HEADER_LEN;
 
-    while wanted > 0 && position < found.records.len() {
+    while remaining > 0 && position < scanned.records.len() {
         if position + HEADER_LEN > window.0 + window.1.len() {
-            window =
-                (position, part(&found.records, position..found.records.len().min(position + ahead)).read()?);
+            window = (
+                position,
+                part(&scanned.records, position..scanned.records.len().min(position + ahead)).read()?,
+            );
         }
         let header = match BatchHeader::parse(window.1.get(position - window.0..).unwrap_or_default()) {
             // Return the valid batches. The next read starts at the corrupt one.
@@ -153,26 +155,26 @@ fn scan(read: Read, from: i64, mut wanted: i64) -> io::Result<Found> {
         let last = header.last_offset();
         let size = header.size_in_bytes();
         let is_aborted = header.is_transactional()
-            && read.aborted.iter().any(|it| {
-                it.producer_id == header.producer_id
-                    && (it.first_offset.0..=it.last_offset.0).contains(&first)
+            && read.aborted.iter().any(|txn| {
+                txn.producer_id == header.producer_id
+                    && (txn.first_offset.0..=txn.last_offset.0).contains(&first)
             });
         let has_records = header.record_count > 0 && !header.is_control() && !is_aborted;
 
-        found.batches.push(Span { first, last, value: has_records });
-        found.places.push(position..position + size);
-        wanted -= if has_records { last + 1 - first.max(from) } else { 0 };
+        scanned.batches.push(Span { first, last, value: has_records });
+        scanned.places.push(position..position + size);
+        remaining -= if has_records { last + 1 - first.max(from) } else { 0 };
         (position, ahead) = (position + size, if size <= SMALL_BATCH { WINDOW } else { HEADER_LEN });
     }
-    Ok(found)
+    Ok(scanned)
 }
 
 impl Found {
     /// The batches from the first acquired offset to the last.
     fn around(self, acquired: Vec<Span<i16>>) -> Fetched {
-        let place = |offset| self.places.get(self.batches.partition_point(|batch| batch.last < offset));
-        let first = acquired.first().and_then(|it| place(it.first));
-        let last = acquired.last().and_then(|it| place(it.last));
+        let range_of = |offset| self.places.get(self.batches.partition_point(|batch| batch.last < offset));
+        let first = acquired.first().and_then(|span| range_of(span.first));
+        let last = acquired.last().and_then(|span| range_of(span.last));
         let records = first.zip(last).map(|(first, last)| part(&self.records, first.start..last.end));
         Fetched { records: records.unwrap_or_default(), acquired }
     }

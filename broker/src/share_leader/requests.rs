@@ -32,15 +32,15 @@ pub trait StateRequest: Request + Send + Sync + Sized + 'static {
     /// Each row of a response, with its topic, its partition and its error code.
     fn rows_of(response: &Self::Response) -> Vec<((Uuid, i32), i16, &Self::Told)>;
     /// The partition index of a request row.
-    fn partition(asked: &Self::Asked) -> i32;
+    fn partition(data: &Self::Asked) -> i32;
     /// Builds a response row from the coordinator's result.
-    fn row(partition: i32, decided: Result<Self::Told, ErrorCode>) -> Self::Told;
+    fn row(partition: i32, result: Result<Self::Told, ErrorCode>) -> Self::Told;
     /// Applies one row to the coordinator's state.
     fn decide(
         states: &mut ShareState,
         key: &Key,
-        asked: Self::Asked,
-        turn: &mut WriteContext<ShareState>,
+        data: Self::Asked,
+        context: &mut WriteContext<ShareState>,
     ) -> Result<Self::Told, ErrorCode>;
     /// Selects the sender for this request type.
     fn sender<C: Connect>(all: &Senders<C>) -> &StateSender<Self, C>;
@@ -50,19 +50,19 @@ pub trait StateRequest: Request + Send + Sync + Sized + 'static {
 pub fn decide<R: StateRequest>(
     coordinator: &Coordinator<ShareState>,
     key: Key,
-    asked: R::Asked,
+    data: R::Asked,
 ) -> impl Future<Output = Result<R::Told, ErrorCode>> + use<R> {
-    coordinator.decide(&key.to_string(), move |states, turn| R::decide(states, &key, asked, turn))
+    coordinator.decide(&key.to_string(), move |states, context| R::decide(states, &key, data, context))
 }
 
 macro_rules! state_request {
-    ($request:ty, $asks:ident::$topic:ident, $tells:ident::$result:ident, $decide:ident, $sender:ident) => {
+    ($request:ty, $req:ident::$topic:ident, $resp:ident::$result:ident, $apply:ident, $sender:ident) => {
         impl StateRequest for $request {
-            type Asked = messages::$asks::PartitionData;
-            type Told = messages::$tells::PartitionResult;
+            type Asked = messages::$req::PartitionData;
+            type Told = messages::$resp::PartitionResult;
 
             fn new(group_id: Str, rows: Rows<Self::Asked>) -> Self {
-                let topic = |(topic_id, partitions)| messages::$asks::$topic {
+                let topic = |(topic_id, partitions)| messages::$req::$topic {
                     topic_id,
                     partitions,
                     ..Default::default()
@@ -71,11 +71,14 @@ macro_rules! state_request {
             }
 
             fn into_rows(self) -> (Str, Rows<Self::Asked>) {
-                (self.group_id, self.topics.into_iter().map(|it| (it.topic_id, it.partitions)).collect())
+                (
+                    self.group_id,
+                    self.topics.into_iter().map(|topic| (topic.topic_id, topic.partitions)).collect(),
+                )
             }
 
             fn response(rows: Rows<Self::Told>) -> Self::Response {
-                let topic = |(topic_id, partitions)| messages::$tells::$result {
+                let topic = |(topic_id, partitions)| messages::$resp::$result {
                     topic_id,
                     partitions,
                     ..Default::default()
@@ -84,31 +87,33 @@ macro_rules! state_request {
             }
 
             fn rows_of(response: &Self::Response) -> Vec<((Uuid, i32), i16, &Self::Told)> {
-                let rows =
-                    response.results.iter().flat_map(|it| it.partitions.iter().map(|row| (it.topic_id, row)));
+                let rows = response
+                    .results
+                    .iter()
+                    .flat_map(|topic| topic.partitions.iter().map(|row| (topic.topic_id, row)));
                 rows.map(|(topic_id, row)| ((topic_id, row.partition), row.error_code, row)).collect()
             }
 
-            fn partition(asked: &Self::Asked) -> i32 {
-                asked.partition
+            fn partition(data: &Self::Asked) -> i32 {
+                data.partition
             }
 
-            fn row(partition: i32, decided: Result<Self::Told, ErrorCode>) -> Self::Told {
-                let refusal = |error: ErrorCode| Self::Told {
+            fn row(partition: i32, result: Result<Self::Told, ErrorCode>) -> Self::Told {
+                let error_row = |error: ErrorCode| Self::Told {
                     error_code: error.code(),
                     error_message: Some(error.to_string().into()),
                     ..Default::default()
                 };
-                Self::Told { partition, ..decided.unwrap_or_else(refusal) }
+                Self::Told { partition, ..result.unwrap_or_else(error_row) }
             }
 
             fn decide(
                 states: &mut ShareState,
                 key: &Key,
-                asked: Self::Asked,
-                turn: &mut WriteContext<ShareState>,
+                data: Self::Asked,
+                context: &mut WriteContext<ShareState>,
             ) -> Result<Self::Told, ErrorCode> {
-                $decide(states, key, &asked, turn)
+                $apply(states, key, &data, context)
             }
 
             fn sender<C: Connect>(all: &Senders<C>) -> &StateSender<Self, C> {
@@ -161,19 +166,19 @@ type Decided<R> = Result<Told<R>, ErrorCode>;
 fn initialise(
     states: &mut ShareState,
     key: &Key,
-    asked: &Asked<Initialize>,
-    turn: &mut WriteContext<ShareState>,
+    data: &Asked<Initialize>,
+    context: &mut WriteContext<ShareState>,
 ) -> Decided<Initialize> {
-    states.initialise(key, asked.state_epoch, asked.start_offset, turn).map(|()| Default::default())
+    states.initialise(key, data.state_epoch, data.start_offset, context).map(|()| Default::default())
 }
 
 fn read(
     states: &mut ShareState,
     key: &Key,
-    asked: &Asked<Read>,
-    turn: &mut WriteContext<ShareState>,
+    data: &Asked<Read>,
+    context: &mut WriteContext<ShareState>,
 ) -> Decided<Read> {
-    let state = states.read(key, asked.leader_epoch, turn)?;
+    let state = states.read(key, data.leader_epoch, context)?;
     let state_batches =
         state_batches!(state.delivery_states() => messages::read_share_group_state_response::StateBatch);
     Ok(Told::<Read> {
@@ -187,32 +192,32 @@ fn read(
 fn write(
     states: &mut ShareState,
     key: &Key,
-    asked: &Asked<Write>,
-    turn: &mut WriteContext<ShareState>,
+    data: &Asked<Write>,
+    context: &mut WriteContext<ShareState>,
 ) -> Decided<Write> {
-    let start = asked.start_offset;
-    let done = asked.delivery_complete_count;
-    let update = Update { version: 0, start, done, delivery_states: state_batches!(asked.state_batches) };
-    states.write(key, (asked.leader_epoch, asked.state_epoch), &update, turn).map(|()| Default::default())
+    let start = data.start_offset;
+    let done = data.delivery_complete_count;
+    let update = Update { version: 0, start, done, delivery_states: state_batches!(data.state_batches) };
+    states.write(key, (data.leader_epoch, data.state_epoch), &update, context).map(|()| Default::default())
 }
 
 fn delete(
     states: &mut ShareState,
     key: &Key,
     _: &Asked<Delete>,
-    turn: &mut WriteContext<ShareState>,
+    context: &mut WriteContext<ShareState>,
 ) -> Decided<Delete> {
-    states.delete(key, turn).map(|()| Default::default())
+    states.delete(key, context).map(|()| Default::default())
 }
 
 fn summary(
     states: &ShareState,
     key: &Key,
     _: &Asked<Summary>,
-    turn: &WriteContext<ShareState>,
+    context: &WriteContext<ShareState>,
 ) -> Decided<Summary> {
     let none = Told::<Summary> { start_offset: UNCHOSEN, ..Default::default() };
-    Ok(states.summary(key, turn)?.map_or(none, |state| Told::<Summary> {
+    Ok(states.summary(key, context)?.map_or(none, |state| Told::<Summary> {
         state_epoch: state.state_epoch,
         leader_epoch: state.leader_epoch,
         start_offset: state.start,

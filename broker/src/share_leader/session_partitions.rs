@@ -48,7 +48,7 @@ impl ShareSessionPartitions {
         forgotten: &[TopicPartition],
         known: impl Fn(&TopicPartition) -> bool,
     ) -> usize {
-        for at in added.iter().filter(|at| !self.idle.contains_key(at)) {
+        for at in added.iter().filter(|key| !self.idle.contains_key(key)) {
             self.active.entry(*at).or_default().is_fetched = true;
         }
         for at in forgotten {
@@ -59,7 +59,7 @@ impl ShareSessionPartitions {
         }
 
         self.active.retain(|_, slot| {
-            slot.is_fetched || slot.hosted.as_ref().is_some_and(|it| it.is_held_by(member))
+            slot.is_fetched || slot.hosted.as_ref().is_some_and(|hosted| hosted.is_held_by(member))
         });
         self.active.iter().filter(|(at, slot)| slot.hosted.is_none() && !known(at)).count()
     }
@@ -73,12 +73,12 @@ impl ShareSessionPartitions {
 
         let (since, changed) = self.feed.take();
         for id in changed {
-            if let Some((at, _)) = self.subscriptions.get(&id) {
-                self.activate(*at);
+            if let Some((key, _)) = self.subscriptions.get(&id) {
+                self.activate(*key);
             }
         }
 
-        if let Some(waiter) = waiter.filter(|it| !self.feed.watch(Arc::downgrade(it), since)) {
+        if let Some(waiter) = waiter.filter(|waiter| !self.feed.watch(Arc::downgrade(waiter), since)) {
             waiter.wake();
         }
     }
@@ -89,12 +89,13 @@ impl ShareSessionPartitions {
         &mut self,
         mut find: impl FnMut(TopicPartition, Option<Arc<Hosted>>) -> Result<Arc<Hosted>, ErrorCode>,
     ) -> ActivePartitions {
-        let resolve = |(at, slot): (&TopicPartition, &mut Slot)| {
-            let refusal = slot.hosted.take_if(|it| !it.is_valid()).and_then(|it| it.refusal());
-            let found = refusal.map_or_else(|| find(*at, slot.hosted.clone()), Err);
+        let resolve = |(key, slot): (&TopicPartition, &mut Slot)| {
+            let load_error =
+                slot.hosted.take_if(|hosted| !hosted.is_valid()).and_then(|hosted| hosted.refusal());
+            let found = load_error.map_or_else(|| find(*key, slot.hosted.clone()), Err);
             // A member that temporarily cannot read keeps its acquired records.
             slot.hosted = found.as_ref().ok().cloned().or(slot.hosted.take());
-            (*at, found)
+            (*key, found)
         };
         self.active.iter_mut().filter(|(_, slot)| slot.is_fetched).map(resolve).collect()
     }
@@ -105,22 +106,24 @@ impl ShareSessionPartitions {
     }
 
     /// Whether `error` differs from the partition's error code in the last response.
-    pub fn is_news(&self, at: &TopicPartition, error: ErrorCode) -> bool {
-        self.active.get(at).is_some_and(|slot| slot.told != Some(error))
+    pub fn is_news(&self, key: &TopicPartition, error: ErrorCode) -> bool {
+        self.active.get(key).is_some_and(|slot| slot.told != Some(error))
     }
 
     /// Records the error code sent for a partition.
-    pub fn tell(&mut self, at: &TopicPartition, error: ErrorCode) {
-        self.activate(*at);
-        if let Some(slot) = self.active.get_mut(at) {
+    pub fn tell(&mut self, key: &TopicPartition, error: ErrorCode) {
+        self.activate(*key);
+        if let Some(slot) = self.active.get_mut(key) {
             slot.told = Some(error);
         }
     }
 
     /// Skips the partition until it changes, if the group has finished with all its records.
-    pub fn try_idle(&mut self, at: TopicPartition, limits: &Limits) {
-        let slot = self.active.get(&at).filter(|it| it.is_fetched && it.told == Some(ErrorCode::None));
-        let Some(hosted) = slot.and_then(|it| it.hosted.as_ref()).filter(|it| it.is_drained(limits)) else {
+    pub fn try_idle(&mut self, key: TopicPartition, limits: &Limits) {
+        let slot = self.active.get(&key).filter(|slot| slot.is_fetched && slot.told == Some(ErrorCode::None));
+        let Some(hosted) =
+            slot.and_then(|slot| slot.hosted.as_ref()).filter(|hosted| hosted.is_drained(limits))
+        else {
             return;
         };
 
@@ -128,8 +131,8 @@ impl ShareSessionPartitions {
         let subscription = hosted.partition.subscribe(&self.feed, self.next_id, isolation(limits));
         // Checked again, because a change just before the subscription is not reported.
         if self.reader.is_some_and(|(current, _)| current == isolation(limits)) && hosted.is_drained(limits) {
-            self.subscriptions.insert(self.next_id, (at, subscription));
-            self.idle.extend(self.active.remove(&at).map(|slot| (at, (self.next_id, slot))));
+            self.subscriptions.insert(self.next_id, (key, subscription));
+            self.idle.extend(self.active.remove(&key).map(|slot| (key, (self.next_id, slot))));
         }
     }
 
@@ -143,25 +146,25 @@ impl ShareSessionPartitions {
         self.activate_all();
         std::mem::take(&mut self.active)
             .into_iter()
-            .filter_map(|(at, slot)| Some((at, slot.hosted?)))
+            .filter_map(|(key, slot)| Some((key, slot.hosted?)))
             .collect()
     }
 
     /// Inherits the partitions of the member's previous session, without fetching them.
     pub(super) fn inherit(&mut self, held: Vec<(TopicPartition, Arc<Hosted>)>) {
-        let slot = |(at, hosted)| (at, Slot { hosted: Some(hosted), ..Slot::default() });
+        let slot = |(key, hosted)| (key, Slot { hosted: Some(hosted), ..Slot::default() });
         self.active.extend(held.into_iter().map(slot));
     }
 
-    fn activate(&mut self, at: TopicPartition) {
-        if let Some((id, slot)) = self.idle.remove(&at) {
+    fn activate(&mut self, key: TopicPartition) {
+        if let Some((id, slot)) = self.idle.remove(&key) {
             self.subscriptions.remove(&id);
-            self.active.insert(at, slot);
+            self.active.insert(key, slot);
         }
     }
 
     fn activate_all(&mut self) {
         self.subscriptions.clear();
-        self.active.extend(std::mem::take(&mut self.idle).into_iter().map(|(at, (_, slot))| (at, slot)));
+        self.active.extend(std::mem::take(&mut self.idle).into_iter().map(|(key, (_, slot))| (key, slot)));
     }
 }

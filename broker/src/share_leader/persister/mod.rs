@@ -84,13 +84,13 @@ impl<C: Connect + Clone> Persister<C> {
     pub async fn initialise(
         &self,
         group: &Str,
-        asked: &Initialisation,
+        request: &Initialisation,
     ) -> BTreeMap<TopicPartition, Result<(), ErrorCode>> {
-        let state_epoch = asked.state_epoch;
+        let state_epoch = request.state_epoch;
         let row = |((topic_id, partition), start_offset)| {
             (topic_id, Asked::<Initialize> { partition, state_epoch, start_offset, ..Default::default() })
         };
-        self.ask_all::<Initialize, _>(group, asked.starts.clone().into_iter().map(row), drop).await
+        self.ask_all::<Initialize, _>(group, request.starts.clone().into_iter().map(row), drop).await
     }
 
     /// Deletes a group's states.
@@ -112,7 +112,8 @@ impl<C: Connect + Clone> Persister<C> {
     ) -> BTreeMap<TopicPartition, Result<Told<Summary>, ErrorCode>> {
         let row =
             |&(topic_id, partition): &_| (topic_id, Asked::<Summary> { partition, ..Default::default() });
-        self.ask_all::<Summary, _>(group, partitions.iter().map(row).collect::<Vec<_>>(), |told| told).await
+        self.ask_all::<Summary, _>(group, partitions.iter().map(row).collect::<Vec<_>>(), |summary| summary)
+            .await
     }
 
     pub(crate) async fn read(&self, key: &Key, leader_epoch: i32) -> Result<Told<Read>, ErrorCode> {
@@ -142,39 +143,39 @@ impl<C: Connect + Clone> Persister<C> {
         &self,
         group: &Str,
         rows: impl IntoIterator<Item = (Uuid, R::Asked)>,
-        take: fn(R::Told) -> T,
+        convert: fn(R::Told) -> T,
     ) -> BTreeMap<TopicPartition, Result<T, ErrorCode>> {
-        let ask = |(topic_id, asked): (Uuid, R::Asked)| async move {
-            let key = Key { group: group.clone(), topic_id, partition: R::partition(&asked) };
-            ((topic_id, key.partition), self.ask::<R>(&key, asked).await.map(take))
+        let send = |(topic_id, data): (Uuid, R::Asked)| async move {
+            let key = Key { group: group.clone(), topic_id, partition: R::partition(&data) };
+            ((topic_id, key.partition), self.ask::<R>(&key, data).await.map(convert))
         };
-        let asked: Vec<_> = rows.into_iter().map(ask).collect();
-        join_all(asked).await.into_iter().collect()
+        let pending: Vec<_> = rows.into_iter().map(send).collect();
+        join_all(pending).await.into_iter().collect()
     }
 
     /// Sends one row, with retries. Fails with COORDINATOR_NOT_AVAILABLE if the retries time out.
-    async fn ask<R: StateRequest>(&self, key: &Key, asked: R::Asked) -> Result<R::Told, ErrorCode> {
-        let passes = |error| match error {
+    async fn ask<R: StateRequest>(&self, key: &Key, data: R::Asked) -> Result<R::Told, ErrorCode> {
+        let is_retriable = |error| match error {
             // The coordinator's metadata may be behind.
             ErrorCode::UnknownTopicOrPartition => self
                 .images
                 .borrow()
                 .topics
                 .by_id(&key.topic_id)
-                .is_some_and(|it| it.partitions.contains_key(&key.partition)),
+                .is_some_and(|topic| topic.partitions.contains_key(&key.partition)),
             ErrorCode::FencedLeaderEpoch => false,
             other => other.is_retriable(),
         };
 
         let guard = &OnceCell::new();
-        let asked = &asked;
+        let data = &data;
         let attempt = move || async move {
             let guard = guard.get_or_init(|| self.lock::<R>(key)).await.clone();
-            self.ask_once(Row::<R> { key: key.clone(), asked: asked.clone(), _guard: guard }).await
+            self.ask_once(Row::<R> { key: key.clone(), asked: data.clone(), _guard: guard }).await
         };
 
-        let outcome = patiently(attempt, passes).await;
-        outcome.map_err(|error| if passes(error) { ErrorCode::CoordinatorNotAvailable } else { error })
+        let outcome = patiently(attempt, is_retriable).await;
+        outcome.map_err(|error| if is_retriable(error) { ErrorCode::CoordinatorNotAvailable } else { error })
     }
 
     /// Locks the key if the request replaces or deletes its state.
@@ -205,7 +206,7 @@ impl<C: Connect + Clone> Persister<C> {
     ) -> Result<R::Told, ErrorCode> {
         tokio::select! {
             biased;
-            answer = R::sender(&self.senders).0.ask(node, row) => answer.unwrap_or(Err(ErrorCode::NetworkException)),
+            result = R::sender(&self.senders).0.ask(node, row) => result.unwrap_or(Err(ErrorCode::NetworkException)),
             () = until(&self.images, |image| coordinator(image, text) != Some(node)) => Err(ErrorCode::NotCoordinator),
         }
     }
@@ -257,12 +258,12 @@ impl<R: StateRequest> BatchedRequest for Row<R> {
 
     fn answers(rows: &[Self], response: &<R as Request>::Response) -> Vec<Self::Answer> {
         let found: HashMap<_, _> =
-            R::rows_of(response).into_iter().map(|(at, code, row)| (at, (code, row))).collect();
-        let answer = |row: &Self| match found.get(&row.key()) {
+            R::rows_of(response).into_iter().map(|(partition, code, row)| (partition, (code, row))).collect();
+        let result_for = |row: &Self| match found.get(&row.key()) {
             Some((0, row)) => Ok((*row).clone()),
             other => Err(told(other.map(|(code, _)| code))),
         };
-        rows.iter().map(answer).collect()
+        rows.iter().map(result_for).collect()
     }
 }
 

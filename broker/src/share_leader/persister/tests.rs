@@ -57,8 +57,13 @@ impl Cluster {
         let connections = Connections::new(addresses, "L".into(), "test".into(), LONG, Default::default());
         let channel = ControllerChannel::new(ControllerHandle::detached(), "test".into(), LONG);
 
-        let own = config.group.share.coordinator;
-        let local = Coordinator::new(config.node_id, own, ShareState::settings(&own), Box::new(|_, _| {}));
+        let share_config = config.group.share.coordinator;
+        let local = Coordinator::new(
+            config.node_id,
+            share_config,
+            ShareState::settings(&share_config),
+            Box::new(|_, _| {}),
+        );
         let persister = Arc::new(Persister::new(config, changes, channel, &connections, Arc::new(local)));
         Self { persister, ports, images, arrivals }
     }
@@ -66,15 +71,15 @@ impl Cluster {
     /// Initializes or deletes the state of one partition. The task returns whether that has succeeded.
     fn send(&self, api: ApiKey, group: &'static str) -> JoinHandle<bool> {
         let persister = Arc::clone(&self.persister);
-        let at = (TOPIC_ID, 0);
+        let partition = (TOPIC_ID, 0);
         tokio::spawn(async move {
             let outcomes = if api == Delete::KEY {
-                persister.delete(&group.into(), &[at].into()).await
+                persister.delete(&group.into(), &[partition].into()).await
             } else {
-                let asked = Initialisation { state_epoch: 1, starts: [(at, 0)].into() };
-                persister.initialise(&group.into(), &asked).await
+                let request = Initialisation { state_epoch: 1, starts: [(partition, 0)].into() };
+                persister.initialise(&group.into(), &request).await
             };
-            outcomes[&at].is_ok()
+            outcomes[&partition].is_ok()
         })
     }
 

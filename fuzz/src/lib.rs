@@ -58,12 +58,12 @@ pub fn flags(data: &[u8]) -> Option<(u8, &[u8])> {
 }
 
 /// Splits off a chunk with a two-byte length prefix. Returns the remaining input if it is too short.
-pub fn piece<'a>(data: &mut &'a [u8]) -> &'a [u8] {
+pub fn take_chunk<'a>(data: &mut &'a [u8]) -> &'a [u8] {
     let Some((length, rest)) = data.split_at_checked(2) else { return std::mem::take(data) };
     let length = usize::from(u16::from_be_bytes([length[0], length[1]])).min(rest.len());
-    let (piece, rest) = rest.split_at(length);
+    let (chunk, rest) = rest.split_at(length);
     *data = rest;
-    piece
+    chunk
 }
 
 /// A temporary directory on a tmpfs, removed on drop.

@@ -31,8 +31,8 @@ fuzz_target!(|data: &[u8]| {
         let Ok(batch) = batch else { break };
         assert_eq!(batch.header.to_bytes(), batch.bytes[..HEADER_LEN]);
         valid &= batch.verify_crc().is_ok();
-        read_twice(&batch);
-        patch(&batch);
+        compare_record_parsers(&batch);
+        check_patching(&batch);
         if let Ok(codec) = batch.header.compression()
             && let Ok(body) = decompress_bounded(codec, &batch.body(), MAX_BODY)
         {
@@ -41,12 +41,12 @@ fuzz_target!(|data: &[u8]| {
     }
 
     if valid {
-        append(data);
+        check_append(data);
     }
 });
 
 /// Every record that the full parser accepts must also be accepted by `skim_record`.
-fn read_twice(batch: &Batch) {
+fn compare_record_parsers(batch: &Batch) {
     let read = RecordIter::new(&batch.header, batch.body()).take_while(Result::is_ok).count();
     let mut rest = &batch.body()[..];
     let mut skimmed = 0;
@@ -60,7 +60,7 @@ fn read_twice(batch: &Batch) {
 }
 
 /// The CRC does not cover the base offset or the leader epoch.
-fn patch(batch: &Batch) {
+fn check_patching(batch: &Batch) {
     let mut raw = batch.bytes.to_vec();
     patch_base_offset(&mut raw, 7).unwrap();
     patch_leader_epoch(&mut raw, 8).unwrap();
@@ -73,7 +73,7 @@ fn patch(batch: &Batch) {
 }
 
 /// A batch that the leader accepts must be readable, including after crash recovery.
-fn append(data: Bytes) {
+fn check_append(data: Bytes) {
     let scratch = Scratch::new();
     let config = LogConfig { max_decompressed_bytes: MAX_BODY, ..LogConfig::default() };
     let open = || {

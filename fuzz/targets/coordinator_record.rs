@@ -14,7 +14,7 @@ use ottla_wire::registry::{Kind, SCHEMAS};
 
 fuzz_target!(|data: &[u8]| {
     let mut rest = data;
-    let key = Bytes::copy_from_slice(ottla_fuzz::piece(&mut rest));
+    let key = Bytes::copy_from_slice(ottla_fuzz::take_chunk(&mut rest));
     let value = Bytes::copy_from_slice(rest);
 
     if let Ok((kind, body)) = split_prefix(key.clone()) {

@@ -4,7 +4,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use ottla_fuzz::{Scratch, flags, piece, repair_checksums};
+use ottla_fuzz::{Scratch, flags, repair_checksums, take_chunk};
 use ottla_log::checkpoint::{CleanShutdown, OffsetCheckpoint, PartitionMetadata, RESUME_POINT};
 use ottla_log::disk::StdDisk;
 use ottla_log::{Log, LogConfig, LogError, Offset, Opening, TimestampMs};
@@ -35,7 +35,7 @@ fuzz_target!(|data: &[u8]| {
     let scratch = Scratch::new();
     let dir = scratch.directory("t-0");
     for name in FILES {
-        let mut content = piece(&mut rest).to_vec();
+        let mut content = take_chunk(&mut rest).to_vec();
         if name == LOG && flags & 2 != 0 {
             repair_checksums(&mut content);
         }
@@ -50,13 +50,14 @@ fuzz_target!(|data: &[u8]| {
 
     let _ = PartitionMetadata::read(&StdDisk, &dir);
     let _ = CleanShutdown::read(&StdDisk, &dir);
-    checkpoint(&dir);
+    check_checkpoint(&dir);
 
     let clean = flags & 1 != 0;
     let Ok(mut log) = open(&dir, clean) else { return };
-    look(&log, clean);
+    check_reads(&log, clean);
 
-    let (start, end) = (log.start_offset(), log.end_offset());
+    let start = log.start_offset();
+    let end = log.end_offset();
     let epoch = log.last_epoch();
     if clean {
         // A clean open skips recovery, so the assertions below do not apply.
@@ -68,7 +69,7 @@ fuzz_target!(|data: &[u8]| {
     log.close_clean(NOW).expect("a recovered log closes");
     let mut log = open(&dir, true).expect("the log reopens");
     assert_eq!((log.start_offset(), log.end_offset(), log.last_epoch()), (start, end, epoch));
-    look(&log, false);
+    check_reads(&log, false);
 
     let middle = Offset(start.0 + (end.0 - start.0) / 2);
     log.truncate_to(middle, NOW).expect("truncation succeeds");
@@ -81,7 +82,7 @@ fn open(dir: &Path, clean: bool) -> Result<Log, LogError> {
 }
 
 /// A checkpoint that parses must round-trip.
-fn checkpoint(dir: &Path) {
+fn check_checkpoint(dir: &Path) {
     let file = OffsetCheckpoint::new(Arc::new(StdDisk), dir.join(CHECKPOINT));
     if let Ok(offsets) = file.read() {
         file.write(&offsets).expect("the checkpoint is written");
@@ -91,7 +92,7 @@ fn checkpoint(dir: &Path) {
 
 /// Reads by offset and by timestamp, with arbitrary index contents. After recovery, batches must be intact
 /// and in order.
-fn look(log: &Log, may_be_damaged: bool) {
+fn check_reads(log: &Log, may_be_damaged: bool) {
     assert!(log.start_offset() <= log.end_offset());
 
     let mut offset = log.start_offset();

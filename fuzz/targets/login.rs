@@ -17,9 +17,9 @@ const KEYS: &[u8] =
     br#"{"keys": [{"kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
 
 /// Gives every user credentials that the fuzzer's inputs are not derived from.
-struct Unknown;
+struct SecretCredentials;
 
-impl Credentials for Unknown {
+impl Credentials for SecretCredentials {
     fn password(&self, _: &str) -> Option<&str> {
         Some("1c0f7a9e-9d0c-4d0b-8c3c-2f6f1b8f5a11")
     }
@@ -50,7 +50,7 @@ fuzz_target!(|data: &[u8]| {
 
     let mut exchange = Exchange::new(*mechanism);
     for message in data.split(|byte| *byte == b'\n') {
-        match exchange.take(message, &Unknown) {
+        match exchange.take(message, &SecretCredentials) {
             Ok(Step::Challenge(_)) => {}
             Ok(Step::Authenticated(user, _)) => panic!("{user:?} was authenticated"),
             Ok(Step::Check(bearer)) => assert!(KeySet::read(KEYS).unwrap().verify(&bearer.token.0).is_err()),

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla_fuzz::{flags, piece};
+use ottla_fuzz::{flags, take_chunk};
 use ottla_log::{Offset, TimestampMs, segment_bytes};
 use ottla_tiering::metadata::{MetadataEvent, encode_start};
 use ottla_tiering::{Lineage, Manifest, RemoteLog, RemoteSegment, SegmentKeys};
@@ -26,7 +26,7 @@ fuzz_target!(|data: &[u8]| {
 fn check_metadata(mut data: &[u8]) {
     let mut remote = RemoteLog::default();
     while !data.is_empty() {
-        let Ok(Some(event)) = MetadataEvent::decode(Bytes::copy_from_slice(piece(&mut data))) else {
+        let Ok(Some(event)) = MetadataEvent::decode(Bytes::copy_from_slice(take_chunk(&mut data))) else {
             continue;
         };
         if let MetadataEvent::Added(segment) = &event {

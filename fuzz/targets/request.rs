@@ -13,7 +13,8 @@ fuzz_target!(|data: &[u8]| {
     let Ok(key) = ApiKey::try_from(header.request_api_key) else { return };
 
     let schema = Schema::by_name(&format!("{key}Request")).expect("every key has a request");
-    let (body, version) = (body.rest(), header.request_api_version);
+    let body = body.rest();
+    let version = header.request_api_version;
     if key == ApiKey::WriteTxnMarkers {
         decode_marker_tokens(body.clone(), version);
     }

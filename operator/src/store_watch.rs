@@ -37,6 +37,7 @@ async fn watch_children<K>(
     while !context.metrics.clusters.all().iter().any(|it| it.0.as_ref().is_ok_and(|it| needs(&it.spec))) {
         tokio::time::sleep(PAUSE).await;
     }
+
     let api = api::<PartialObjectMeta<K>>(context.writer.client(), scope);
     let labeled = watcher::Config::default().labels(label);
     let mut children = watcher(api, labeled).default_backoff().touched_objects().boxed();

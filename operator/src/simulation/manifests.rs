@@ -54,6 +54,7 @@ impl Spec {
             "rollout": {"approval": if self.needs_approval { "manual" } else { "automatic" }},
             "mode": if self.is_hibernated { "paused" } else { "running" },
         });
+
         if self.controllers > 0 {
             let pool = json!({"name": "quorum", "roles": ["controller"], "replicas": self.controllers,
                 "storage": spec["nodePools"][0]["storage"]});
@@ -63,6 +64,7 @@ impl Spec {
         if self.is_ephemeral {
             spec["nodePools"][0]["storage"] = json!({"type": "ephemeral"});
         }
+
         if self.is_secured {
             spec["listeners"][0]["tls"] = json!(true);
             spec["listeners"][0]["authentication"] = json!({"type": "scram-sha-512"});
@@ -74,6 +76,7 @@ impl Spec {
         if let Some(domain) = self.gateway_domain {
             spec["listeners"].as_array_mut().unwrap().push(gateway_listener(domain, &self.gateway_parents));
         }
+
         if self.has_backup {
             spec["backup"] = json!({"store": BACKUP_STORE});
         }
@@ -86,6 +89,7 @@ impl Spec {
         if self.ca_generation > 0 {
             spec["security"] = json!({"clusterCa": {"generation": self.ca_generation}});
         }
+
         if self.has_typo {
             spec["config"]["log.retention.huors"] = json!(1);
         }
@@ -95,6 +99,7 @@ impl Spec {
         if self.has_missing_image {
             spec["image"] = json!(MISSING_IMAGE);
         }
+
         resource("KafkaCluster", &spec)
     }
 

@@ -220,6 +220,7 @@ fn the_operator_stops_writing_while_a_users_secret_is_rejected() {
         on_large_stack(|| {
             let mut player = Player::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
             player.converge().unwrap();
+
             let world = player.harness.world.clone();
             let [dave, erin] = ["dave", "erin"].map(|it| key(USERS, it));
             let mut other = manifests::user("erin");
@@ -228,12 +229,14 @@ fn the_operator_stops_writing_while_a_users_secret_is_rejected() {
             world.lock().faults.secret_writes_fail_with = Some(code);
             world.lock().store.create(&dave, manifests::user("dave"), Actor::User).unwrap();
             world.lock().store.create(&erin, other, Actor::User).unwrap();
+
             player.harness.run_for(30).unwrap();
             let last_write = world.lock().last_write.clone();
             player.harness.run_for(60).unwrap();
             assert_eq!(world.lock().last_write, last_write, "{code}");
             let reason = |user| world.lock().store.get(user).unwrap().condition("Ready")["reason"].clone();
             assert_eq!([reason(&dave), reason(&erin)], ["ApplyRefused", "SecretNotFound"]);
+
             world.lock().faults.secret_writes_fail_with = None;
             player.wanted.users.insert("dave");
             player.converge().unwrap();
@@ -264,10 +267,12 @@ fn an_edit_is_noticed_soon_after_all_watches_have_expired() {
     on_large_stack(|| {
         let mut player = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
         player.converge().unwrap();
+
         for step in [Step::DropWatches, Step::Wait { seconds: 1 }, Step::EditDynamic] {
             player.take(step).unwrap();
         }
         player.apply();
+
         let wanted = Some(player.wanted.spec.dynamic_setting());
         let is_applied =
             |world: &World| ensure(world.kafka().unwrap().setting(DYNAMIC) == wanted, "it is old");
@@ -280,6 +285,7 @@ fn a_cluster_over_the_memory_budget_is_reported() {
     on_large_stack(|| {
         let mut player = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
         player.converge().unwrap();
+
         MEMORY_LIMIT.set(Some(3_000));
         player.take(Step::Crash { after_writes: 0, down_seconds: 2 }).unwrap();
         let is_reported = |world: &World| {
@@ -294,6 +300,7 @@ fn a_user_that_is_deleted_during_hibernation_says_what_it_waits_for() {
     on_large_stack(|| {
         let mut player = Player::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
         player.converge().unwrap();
+
         let wait = || Step::Wait { seconds: 60 };
         for step in [Step::ToggleHibernation, wait(), Step::DeleteUser(0), wait()] {
             player.take(step).unwrap();
@@ -309,6 +316,7 @@ fn a_user_that_is_deleted_during_hibernation_says_what_it_waits_for() {
                 .map(|it| it.condition("Ready").to_string())
         };
         assert!(ready(&player).unwrap().contains("is hibernated, so the user's credentials"));
+
         player.take(Step::ToggleHibernation).unwrap();
         player.converge().unwrap();
         player.take(wait()).unwrap();
@@ -376,6 +384,7 @@ fn random_histories_keep_the_invariants() {
         println!("{}", result.as_ref().map_or_else(String::clone, |()| format!("seed {seed} passes")));
         result.is_err()
     };
+
     let first = seeds::asked("OTTLA_OPERATOR_FIRST_SEED").unwrap_or(0);
     let failed: Vec<_> = seeds::from_environment(SEEDS, first, HISTORIES).into_iter().filter(fails).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");

@@ -58,6 +58,7 @@ impl Player {
             self.take(*step)?;
             self.apply();
         }
+
         self.harness.world.lock().log("STEP the faults stop, and the user corrects the spec".to_owned());
         self.end_faults()?;
         self.repair_store();
@@ -68,6 +69,7 @@ impl Player {
         if ends_invalid {
             self.reject_next_spec()?;
         }
+
         self.converge()?;
         self.await_silence()
     }
@@ -79,10 +81,12 @@ impl Player {
             self.wanted.topics.iter().map(|(name, count)| (key(TOPICS, name), manifests::topic(*count)));
         let users = self.wanted.users.iter().map(|name| (key(USERS, name), manifests::user(name)));
         let spec = self.wanted.rejected.as_ref().unwrap_or(&self.wanted.spec);
+
         self.wanted.store.iter().for_each(|it| it.apply(&mut world));
         if spec.has_backup {
             world.create_backup_store();
         }
+
         for (key, mut manifest) in
             [(key(CLUSTERS, CLUSTER), spec.manifest())].into_iter().chain(topics).chain(users)
         {
@@ -161,6 +165,7 @@ impl Player {
         // A backup of a cluster whose volumes are being replaced would not match the volumes.
         self.end_faults()?;
         self.harness.run_for(30)?;
+
         let namespace = Key::new(NAMESPACES, "", NAMESPACE);
         let world = self.harness.world.clone();
         let kinds = [CLAIMS, SECRETS, CONFIG_MAPS, CLUSTERS, TOPICS, USERS];
@@ -168,10 +173,12 @@ impl Player {
         if backup.iter().any(|it| it.is_terminating() || it["status"]["phase"] == "Lost") {
             return Ok(());
         }
+
         world.lock().store.delete(&namespace, Actor::User).unwrap();
         self.harness.run_until(400, |world| {
             ensure(world.store.get(&namespace).is_none(), "the namespace is terminating")
         })?;
+
         self.harness.create_namespace(NAMESPACE);
         self.wanted.topics.remove(omitted);
         for object in backup.iter().filter(|it| it.key != key(TOPICS, omitted)) {
@@ -284,6 +291,7 @@ impl World {
             Step::Partition { seconds } => self.faults.partitioned_until = now + seconds * 1000,
             _ => {}
         }
+
         if let Step::StaleCache { seconds, .. }
         | Step::RejectWrites { seconds }
         | Step::Partition { seconds } = step
@@ -309,6 +317,7 @@ impl World {
             .is_some_and(|it| it.condition("Ready")["reason"] == "Ready");
         let claim = self.store.get(&key(CLAIMS, &format!("data-0-{CLUSTER}-main-{node}")));
         let Some(claim) = claim.filter(|_| is_redundant && is_ready) else { return };
+
         let volume = text(&claim["spec"]["volumeName"]).to_owned();
         self.kill(node);
         // Otherwise a shutdown of all nodes could leave it as the last in-sync replica. The operator then
@@ -318,6 +327,7 @@ impl World {
             kafka.drop_from_isrs(id);
             kafka.lost_epochs.extend(kafka.image.broker(id).map(|it| it.epoch));
         }
+
         self.volumes.insert(volume.clone(), Volume::Empty);
         self.ledger.lost_volumes.insert(volume);
         if !is_wiped {

@@ -168,12 +168,14 @@ fn a_new_broker_starts_only_once_its_route_is_accepted_and_a_removed_one_keeps_i
             player.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
             player.take(Step::Scale(4))?;
             player.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
+
             player.take(Step::Crash { after_writes: 0, down_seconds: 2 })?;
             player.harness.run_for(120)?;
             ensure(
                 player.harness.world.lock().store.get(&key(SETS, "demo-main-3")).is_none(),
                 "it has started",
             )?;
+
             player.harness.world.lock().faults.crashed_after = None;
             player.harness.world.lock().gateway.delayed.clear();
             player.play(&[Step::EditStatic, Step::Settle, Step::Scale(3)])?;
@@ -191,6 +193,7 @@ fn a_scale_up_that_waits_for_a_route_can_be_reverted() {
             player.harness.world.lock().gateway.delayed.insert("demo-main-3-edge".to_owned());
             player.take(Step::Scale(4))?;
             player.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
+
             player.take(Step::Scale(3))?;
             player.play(&[])?;
             ensure(player.harness.world.lock().store.list(ROUTES, NAMESPACE).len() == 4, "the route stays")
@@ -204,9 +207,11 @@ fn a_missing_crd_and_rejected_routes_are_reported_and_block_nothing_else() {
         |it| (it.is_crd_missing, it.is_rejecting) = (true, true),
         |player| {
             player.await_condition("ListenersReady", "GatewayApiMissing", "Gateway API 1.5")?;
+
             player.harness.world.lock().gateway.is_crd_missing = false;
             player.await_condition("ListenersReady", "RouteRejected", "NotAllowedByListeners")?;
             player.play(&[Step::Scale(4)])?;
+
             player.harness.world.lock().gateway.is_rejecting = false;
             player.connect_clients()
         },
@@ -222,8 +227,10 @@ fn brokers_keep_their_address_when_a_route_loses_its_status() {
             let mut world = player.harness.world.lock();
             (world.gateway.has_clients, world.gateway.is_rejecting) = (false, true);
             drop(world);
+
             player.await_condition("ListenersReady", "RouteRejected", "")?;
             player.play(&[Step::DeleteOfNode(PODS, 1), Step::Wait { seconds: 30 }])?;
+
             let world = player.harness.world.lock();
             let broker = world.kafka().unwrap().image.broker(1).unwrap();
             ensure(broker.endpoint(LISTENER).is_some(), "the address is gone")
@@ -245,6 +252,7 @@ fn new_host_names_replace_the_old_ones_without_a_gap_and_a_removed_listener_lose
                 "b2.example.net",
                 "kafka.example.net",
             ])?;
+
             player.harness.world.lock().gateway.has_clients = false;
             player.wanted.spec.gateway_domain = None;
             player.play(&[])?;
@@ -264,6 +272,7 @@ fn all_host_names_stay_until_the_gateway_serves_the_new_ones() {
             player.play(&[Step::DeleteOfNode(PODS, 1), Step::Wait { seconds: 60 }])?;
             player.expect_hosts(&HOSTS)?;
             player.expect_bootstrap("kafka.example.org:")?;
+
             player.harness.world.lock().gateway.foreign_domain = None;
             player.connect_clients()?;
             player.harness.run_for(200)?;
@@ -282,6 +291,7 @@ fn a_broker_that_waits_for_its_route_blocks_no_rolling_restart() {
             player.harness.world.lock().gateway.delayed.insert("demo-main-3-edge".to_owned());
             player.take(Step::Scale(4))?;
             player.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
+
             let uids = |world: &World| -> BTreeSet<_> {
                 world.store.list(PODS, NAMESPACE).iter().map(|it| it["metadata"]["uid"].to_string()).collect()
             };

@@ -78,6 +78,7 @@ impl Player {
         if self.harness.world.lock().store.get(&Key::new(NAMESPACES, "", team)).is_none() {
             self.harness.create_namespace(team);
         }
+
         for name in TEAM_TOPICS {
             self.put(&of_team(TOPICS, team, name), "KafkaTopic", json!({"partitions": 1}));
         }
@@ -105,6 +106,7 @@ impl Player {
             .chain(&users)
             .chain([&tenant])
             .try_for_each(|key| self.await_reason_of(key, "Ready"))?;
+
         self.harness.run_until(200, |world| {
             let kafka = world.kafka().unwrap();
             ensure(APPS.iter().all(|it| has_access(kafka, &format!("{team}.{it}"))), "a user has no access")?;
@@ -155,6 +157,7 @@ fn a_removed_grant_revokes_access_and_keeps_data_and_a_new_one_restores_the_same
             secret_text(&player.harness.world.lock(), &of_team(SECRETS, "red", "app"), "password").unwrap()
         };
         let before = password(player);
+
         let certificate = player.expect_revocation("red");
         player.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
         player.remove(&key(TENANTS, "red"));
@@ -162,8 +165,10 @@ fn a_removed_grant_revokes_access_and_keeps_data_and_a_new_one_restores_the_same
         player.await_reason_of(&of_team(USERS, "red", "app"), "NotPermitted")?;
         player.harness.world.lock().faults.crashed_after = None;
         player.await_reason_of(&of_team(TOPICS, "red", "b"), "NotPermitted")?;
+
         player.remove(&of_team(TOPICS, "red", "a"));
         player.await_topics("red", 3)?;
+
         player.grant("red", &json!({}));
         player.await_topics("red", 3)?;
         player.apply_team("red");
@@ -181,6 +186,7 @@ fn a_deleted_namespace_revokes_access_and_keeps_data_even_with_one_topic() {
             player.remove(&of_team(TOPICS, "red", name));
         }
         player.await_topics("red", 1)?;
+
         let certificate = player.expect_revocation("red");
         player.delete_namespace("red")?;
         player.await_revoked("red", certificate.as_deref())?;
@@ -207,11 +213,13 @@ fn a_user_that_is_removed_without_its_finalizer_while_the_operator_is_down_is_re
         let certificate = player.expect_revocation("red");
         player.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
         player.harness.run_for(1)?;
+
         for user in APPS.map(|name| of_team(USERS, "red", name)) {
             let patch = json!({"metadata": {"finalizers": null}});
             player.harness.world.lock().store.patch(&user, Actor::User, &patch).unwrap();
             player.remove(&user);
         }
+
         player.await_revoked("red", certificate.as_deref())
     });
 }
@@ -221,6 +229,7 @@ fn without_the_tenant_crd_a_user_that_is_removed_without_its_finalizer_is_revoke
     script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |player| {
         player.converge()?;
         player.remove(&Key::new("customresourcedefinitions", "", "kafkatenants.ottla.dev"));
+
         let user = key(USERS, "ada");
         let patch = json!({"metadata": {"finalizers": null}});
         let mut world = player.harness.world.lock();
@@ -228,6 +237,7 @@ fn without_the_tenant_crd_a_user_that_is_removed_without_its_finalizer_is_revoke
         world.ledger.deleted_users.insert("ada".to_owned());
         world.store.patch(&user, Actor::User, &patch).unwrap();
         drop(world);
+
         player.remove(&user);
         player.harness.run_until(200, |it| ensure(!has_access(it.kafka().unwrap(), "ada"), "it keeps access"))
     });
@@ -242,6 +252,7 @@ fn resources_without_a_grant_change_nothing_even_when_they_are_deleted() {
         let topics = [("green", "orders"), ("red", "blue.a")].map(|(at, name)| Key::new(TOPICS, at, name));
         foreign.iter().for_each(|it| player.put(it, "KafkaUser", user("scram-sha-512", &json!([]))));
         topics.iter().for_each(|it| player.put(it, "KafkaTopic", json!({"partitions": 9})));
+
         for key in foreign.iter().chain(&topics) {
             player.await_reason_of(key, "NotPermitted")?;
             let patch =
@@ -249,6 +260,7 @@ fn resources_without_a_grant_change_nothing_even_when_they_are_deleted() {
             player.harness.world.lock().store.patch(key, Actor::User, &patch).unwrap();
             player.remove(key);
         }
+
         player.await_topics("blue", 3)?;
         ensure(
             foreign.iter().all(|it| player.harness.world.lock().store.get(it).is_none()),
@@ -266,6 +278,7 @@ fn a_reader_has_its_acl_only_while_the_owner_lists_it() {
         let topic = of_team(TOPICS, "blue", "a");
         let acls = json!([acl("prefix", "red.", "Write"), acl("literal", "blue.a", "Read")]);
         player.put(&reader, "KafkaUser", user("scram-sha-512", &acls));
+
         for (readers, reason, count) in
             [(json!([]), "NotPermitted", 0), (json!(["red"]), "Ready", 1)].iter().cycle().take(3)
         {
@@ -285,11 +298,13 @@ fn lowered_limits_reach_the_controller_and_delete_nothing() {
     simulate(0, |player| {
         player.grant("red", &json!({"topics": 1, "partitions": 1, "users": 1}));
         player.await_reason_of(&key(TENANTS, "red"), "LimitExceeded")?;
+
         player.put(&of_team(TOPICS, "red", "d"), "KafkaTopic", json!({}));
         player.put(&of_team(USERS, "red", "more"), "KafkaUser", user("scram-sha-512", &json!([])));
         player.await_reason_of(&of_team(TOPICS, "red", "d"), "LimitExceeded")?;
         player.await_reason_of(&of_team(USERS, "red", "more"), "LimitExceeded")?;
         player.await_topics("red", 3)?;
+
         let limits = |player: &Player| {
             let configs = player.harness.world.lock().kafka().unwrap().image.configs.default_broker();
             configs.get(ottla_config::PARTITION_LIMITS).map(ToString::to_string)
@@ -299,6 +314,7 @@ fn lowered_limits_reach_the_controller_and_delete_nothing() {
             player.harness.world.lock().store.get(&key(TENANTS, "red")).unwrap()["status"]["usage"].clone();
         ensure(usage == json!({"topics": 3, "partitions": 3, "users": 2}), usage.to_string())?;
         player.await_silence()?;
+
         player.grant("red", &json!({}));
         player.await_reason_of(&of_team(TOPICS, "red", "d"), "Ready")?;
         player.await_reason_of(&of_team(USERS, "red", "more"), "Ready")?;
@@ -317,6 +333,7 @@ fn random_round(player: &mut Player, rng: &mut Rng) -> Verdict {
         3 => Step::Partition { seconds },
         _ => Step::DropWatches,
     })?;
+
     let certificate = player.expect_revocation(team);
     match rng.below(4) {
         0 => player.delete_namespace(team)?,
@@ -331,6 +348,7 @@ fn random_round(player: &mut Player, rng: &mut Rng) -> Verdict {
             player.remove(&of_team(TOPICS, team, "a"));
         }
     }
+
     player.await_revoked(team, certificate.as_deref())?;
     player.harness.run_for(60)?;
     player.harness.world.lock().faults.crash_after_writes = None;
@@ -338,6 +356,7 @@ fn random_round(player: &mut Player, rng: &mut Rng) -> Verdict {
         let users = world.store.list(USERS, team);
         ensure(users.iter().all(|it| !it.is_terminating()), "a user is stuck")
     })?;
+
     player.grant(team, &json!({}));
     player.apply_team(team);
     TEAMS.iter().try_for_each(|team| player.await_ready(team))?;
@@ -366,6 +385,7 @@ fn a_reader_loses_its_acl_although_its_secret_keeps_it_from_being_reconciled() {
         player.put(&reader, "KafkaUser", user("scram-sha-512", &json!([acl("literal", "blue.a", "Read")])));
         player.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 1, "the ACL is missing"))?;
         player.await_reason_of(&reader, "Ready")?;
+
         let unlabeled = json!({"metadata": {"labels": null, "ownerReferences": null}});
         player
             .harness
@@ -375,6 +395,7 @@ fn a_reader_loses_its_acl_although_its_secret_keeps_it_from_being_reconciled() {
             .patch(&of_team(SECRETS, "red", "app"), Actor::User, &unlabeled)
             .unwrap();
         player.await_reason_of(&reader, "NameTaken")?;
+
         player.put(&topic, "KafkaTopic", json!({"partitions": 1}));
         player.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 0, "the ACL stays"))
     });
@@ -386,11 +407,13 @@ fn a_certificate_is_revoked_although_a_user_with_the_same_name_follows_unseen() 
         let certificate = player.expect_revocation("red").unwrap();
         player.take(Step::Crash { after_writes: 0, down_seconds: 30 })?;
         player.harness.run_for(1)?;
+
         let user = of_team(USERS, "red", APPS[1]);
         let patch = json!({"metadata": {"finalizers": null}});
         player.harness.world.lock().store.patch(&user, Actor::User, &patch).unwrap();
         player.remove(&user);
         player.apply_team("red");
+
         player.harness.run_until(300, |world| {
             ensure(
                 !world.kafka().unwrap().nodes.values().any(|it| it.accepts(&certificate)),
@@ -406,6 +429,7 @@ fn after_a_restore_users_keep_their_access_until_their_resources_return_or_the_g
     simulate(0, |player| {
         player.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
         player.harness.run_for(1)?;
+
         // The exported record names another KafkaCluster, and the teams have not applied their users yet.
         let mut world = player.harness.world.lock();
         let uid = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["metadata"]["uid"].to_string();
@@ -417,10 +441,12 @@ fn after_a_restore_users_keep_their_access_until_their_resources_return_or_the_g
             drop(world.store.delete(&user, Actor::User));
         }
         drop(world);
+
         player.harness.run_for(120)?;
         ensure(has_access(player.harness.world.lock().kafka().unwrap(), "red.job"), "a user was revoked")?;
         player.apply_team("blue");
         player.await_ready("blue")?;
+
         let certificate = player.expect_revocation("red");
         player.remove(&key(TENANTS, "red"));
         player.await_revoked("red", certificate.as_deref())

@@ -87,11 +87,13 @@ impl World {
         if self.faults.is_operator_down {
             self.hinder_until(self.now);
         }
+
         self.run_controllers();
         self.run_gateway();
         self.run_kubelets();
         self.clusters.values_mut().for_each(|kafka| kafka.tick(self.now, &mut self.rng));
         self.run_restore();
+
         self.check_changes();
         self.check_state();
         self.cache.send_events(&self.store, self.now);
@@ -130,6 +132,7 @@ impl World {
         }
         self.last_write = (self.now, what);
         self.check_changes();
+
         self.faults.crash_after_writes = match self.faults.crash_after_writes {
             Some(0 | 1) => {
                 self.log("the operator crashes".to_owned());

@@ -79,6 +79,7 @@ impl Collector for CertificateExpiries {
             "Expiry time of a CA or certificate",
             all,
         )?;
+
         // Other pods can read the metrics and must not see user names, so there is one series per cluster.
         let users = self.users.lock().clone().into_iter();
         let earliest = users.filter_map(|(of, expiries)| Some((of, expiries.into_values().min()?)));
@@ -103,6 +104,7 @@ mod tests {
             encode(&mut text, &registry).unwrap();
             text.lines().find(|it| it.starts_with("user_certificate_expiry")).map(str::to_owned)
         };
+
         let line = series([(("user", "ada".into()), 7), (("user", "bob".into()), 9)].into()).unwrap();
         assert!(line.ends_with(" 7") && line.contains("demo") && !line.contains("ada"), "{line}");
         assert_eq!(series(Expiries::new()), None);

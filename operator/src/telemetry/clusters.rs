@@ -1,5 +1,5 @@
-//! What KafkaClusters say of themselves, in numbers for alerts. Read from the watch's cache when somebody
-//! asks, and so the same on every instance of the operator.
+//! Exports the status of KafkaClusters as metrics for alerts. They are read from the watch cache on each
+//! scrape, so every operator instance reports the same values.
 
 use super::ClusterLabels;
 use kube::{ResourceExt, runtime::reflector::Store};
@@ -14,18 +14,18 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// The clusters that are looked after, once they are known.
+/// The watch caches of the managed clusters. Empty until the controllers start.
 #[derive(Clone, Default)]
 pub struct KafkaClusters(Arc<OnceLock<Vec<Store<Guarded>>>>);
 
 impl KafkaClusters {
-    /// These are all, by what they are watched in.
+    /// Sets the caches, one per watched namespace.
     pub fn are_in(&self, stores: Vec<Store<Guarded>>) {
-        // Set once a process; later calls change nothing.
+        // Only the first call has an effect.
         drop(self.0.set(stores));
     }
 
-    /// All that there are, in no order.
+    /// All cached clusters, in arbitrary order.
     pub fn all(&self) -> Vec<Arc<Guarded>> {
         self.0.get().into_iter().flatten().flat_map(Store::state).collect()
     }
@@ -63,10 +63,13 @@ impl Collector for KafkaClusters {
         let all: Vec<_> = self.all().iter().map(|it| read(it)).collect();
         let conditions = all.iter().flat_map(|(of, status)| conditions(of, status.as_ref()));
         gauges(&mut encoder, "condition", "1 if this condition of the KafkaCluster is True", conditions)?;
+
         let due = all.iter().map(|(of, status)| (of.clone(), due(status.as_ref())));
         gauges(&mut encoder, "rollout_nodes", "Nodes with a pending restart", due)?;
+
         let open = all.iter().flat_map(|(of, status)| open(of, status.as_ref()));
         gauges(&mut encoder, "listener_open", "1 if the listener accepts unauthenticated clients", open)?;
+
         let drills = all.iter().filter_map(|(of, status)| {
             let at: jiff::Timestamp = status.as_ref()?.backup.as_ref()?.last_drill.as_ref()?.parse().ok()?;
             Some((of.clone(), at.as_second()))
@@ -77,6 +80,7 @@ impl Collector for KafkaClusters {
             "Time at which the last restore drill ended",
             drills,
         )?;
+
         let rollouts = all.iter().flat_map(|(of, status)| rollout(of, status.as_ref()));
         gauges(
             &mut encoder,
@@ -100,7 +104,7 @@ pub(super) fn gauges<L: EncodeLabelSet>(
     Ok(())
 }
 
-/// Its status; none where this release cannot read the cluster.
+/// The cluster's labels and status. The status is `None` if this release cannot parse the cluster.
 fn read(cluster: &Guarded) -> (ClusterLabels, Option<KafkaClusterStatus>) {
     let of =
         ClusterLabels { namespace: cluster.namespace().unwrap_or_default(), cluster: cluster.name_any() };
@@ -164,6 +168,7 @@ mod tests {
         }))
         .unwrap();
         writer.apply_watcher_event(&Event::Apply(DeserializeGuard(Ok(cluster))));
+
         let clusters = KafkaClusters::default();
         let mut registry = Registry::with_prefix("ottla_operator");
         registry.register_collector(Box::new(clusters.clone()));
@@ -187,6 +192,7 @@ mod tests {
             let line = format!("ottla_operator_{name}{{{of}{label}}} {value}\n");
             assert!(text.contains(&line), "{line} in {text}");
         }
+
         let central = crate::telemetry::without_cluster(&text);
         let condition = r#"{namespace="shop",ottla_cluster="demo",condition="Ready"} 1"#;
         assert!(central.contains(condition) && !central.contains(",cluster="), "{central}");

@@ -1,4 +1,4 @@
-//! How much memory this process has, and how much it may have.
+//! The memory usage and memory limit of this process.
 
 use super::gauged;
 use prometheus_client::{
@@ -9,27 +9,28 @@ use prometheus_client::{
 };
 use std::{fmt, fs};
 
-/// The limit of the container: under control groups of version 2, and of version 1.
+/// The files with the container's limit, for cgroup v2 and v1.
 const LIMITS: [&str; 2] = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-/// Beyond this a number stands for none, in bytes.
+/// A limit of this many bytes or more means unlimited.
 const UNLIMITED: u64 = 1 << 50;
 
 /// Memory in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// What only ending the process would give back.
+    /// Anonymous resident memory, which the kernel cannot reclaim.
     pub used: u64,
-    /// More than this ends it; none where nothing does.
+    /// The limit above which the process is OOM-killed, if any.
     pub limit: Option<u64>,
 }
 
 impl Usage {
-    /// As it is now.
+    /// Reads the current usage and limit.
     pub fn now() -> Self {
         #[cfg(test)]
         if ottla_client::environment::simulated::current().is_some() {
             return Self { used: 0, limit: crate::simulation::MEMORY_LIMIT.get() };
         }
+
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let limit = LIMITS.iter().find_map(|path| fs::read_to_string(path).ok());
         Self { used: used(&status), limit: limit.and_then(|text| limited(&text)) }
@@ -41,7 +42,7 @@ impl Usage {
     }
 }
 
-/// The metrics, as they are when somebody asks.
+/// Reads the memory metrics on each scrape.
 #[derive(Debug)]
 pub struct Gauges;
 

@@ -1,4 +1,4 @@
-//! Health, metrics, logs.
+//! The operator's health endpoints and Prometheus metrics.
 
 mod certificates;
 mod clusters;
@@ -38,17 +38,17 @@ pub use topics::KafkaTopics;
 pub struct Reconcile {
     /// Kind of the resource.
     pub kind: &'static str,
-    /// What it came to: a reason from a fixed set.
+    /// The outcome, as a reason from a fixed set.
     pub result: &'static str,
 }
 
-/// Labels of the question whether a node may stop.
+/// Labels of a shutdown permit request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Permit {
     answer: &'static str,
 }
 
-/// Counters of this process.
+/// The metrics of this process.
 pub struct Metrics {
     registry: Registry,
     reconciles: Family<Reconcile, Counter>,
@@ -59,23 +59,23 @@ pub struct Metrics {
     kubernetes_writes: Counter,
     restarts: Counter,
     permits: Family<Permit, Counter>,
-    /// Of the metadata that is followed.
+    /// Metrics of the metadata followers.
     pub metadata: Following,
-    /// Of the clusters' own words.
+    /// Metrics derived from the status of KafkaClusters.
     pub clusters: KafkaClusters,
-    /// Of CAs and certificates.
+    /// The expiry times of CAs and certificates.
     pub certificates: CertificateExpiries,
-    /// Of KafkaTopics.
+    /// Metrics of KafkaTopics.
     pub topics: KafkaTopics,
 }
 
-/// Labels of a cluster. Its name has two: `cluster` is what many call the Kubernetes cluster, and
-/// `ottla_cluster` is nobody else's.
+/// Labels that identify a cluster. The name is exported twice, because many monitoring setups use `cluster`
+/// for the Kubernetes cluster, while `ottla_cluster` is unambiguous.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterLabels {
-    /// Its namespace.
+    /// The KafkaCluster's namespace.
     pub namespace: String,
-    /// Its name.
+    /// The KafkaCluster's name.
     pub cluster: String,
 }
 
@@ -90,7 +90,7 @@ impl EncodeLabelSet for ClusterLabels {
     }
 }
 
-/// What is known of the clusters' metadata, and what it costs.
+/// Metrics of the metadata followers and their images.
 #[derive(Default)]
 pub struct Following {
     fetches: Counter,
@@ -127,13 +127,13 @@ impl Following {
         all
     }
 
-    /// Counts a request.
+    /// Counts a fetch request.
     pub fn fetched(&self) {
         self.fetches.inc();
     }
 
-    /// The image up to `offset` is everything at this moment. Partitions, and those out of sync, are counted
-    /// where more than the offset has changed.
+    /// Records that the image at `offset` is up to date. `counts` has the numbers of all and of
+    /// under-replicated partitions, and is only given if more than the offset has changed.
     pub fn confirmed(&self, of: &ClusterLabels, offset: i64, counted: Option<(usize, usize)>) {
         let now = crate::clock::now().as_duration();
         self.confirmed.get_or_create(of).set(now.as_secs_f64());
@@ -144,7 +144,7 @@ impl Following {
         }
     }
 
-    /// The cluster is gone.
+    /// Removes the series of a cluster.
     pub fn forget(&self, of: &ClusterLabels) {
         self.confirmed.remove(of);
         self.offset.remove(of);
@@ -164,12 +164,14 @@ impl Default for Metrics {
         registry.register("reconciles", "Reconciliations by resource kind and result", reconciles.clone());
         let durations = Histogram::new(exponential_buckets(0.005, 2.0, 12));
         registry.register("reconcile_duration_seconds", "Duration of reconciliations", durations.clone());
+
         let leader = Gauge::default();
         registry.register(
             "leader",
             "1 if this operator instance holds the leader election Lease",
             leader.clone(),
         );
+
         let kafka_requests = Counter::default();
         registry.register("kafka_requests", "Requests sent to brokers", kafka_requests.clone());
         let kafka_changes = Counter::default();
@@ -177,10 +179,11 @@ impl Default for Metrics {
         let kubernetes_writes = Counter::default();
         let help = "Writes to the Kubernetes API server, excluding Lease updates";
         registry.register("kubernetes_writes", help, kubernetes_writes.clone());
+
         let restarts = Counter::default();
         registry.register("restarts", "Pods restarted to apply a spec change", restarts.clone());
         let permits = Family::default();
-        // From the start on, so that the first one counts as a change.
+        // Initialize both series to zero, so that Prometheus sees the first increment.
         for answer in ["granted", "refused"] {
             drop(permits.get_or_create(&Permit { answer }));
         }
@@ -189,6 +192,7 @@ impl Default for Metrics {
             "Shutdown permits requested from the active controller, by response",
             permits.clone(),
         );
+
         let metadata = Following::new(&mut registry);
         let clusters = KafkaClusters::default();
         registry.register_collector(Box::new(clusters.clone()));
@@ -196,6 +200,7 @@ impl Default for Metrics {
         registry.register_collector(Box::new(certificates.clone()));
         let topics = KafkaTopics::new(&mut registry);
         registry.register_collector(Box::new(memory::Gauges));
+
         Self {
             registry,
             reconciles,
@@ -234,7 +239,7 @@ impl Metrics {
         self.kafka_requests.inc();
     }
 
-    /// Counts a request to a broker that is to change something.
+    /// Counts a mutating request to a broker.
     pub fn changes_kafka(&self) {
         self.kafka_changes.inc();
     }
@@ -244,32 +249,32 @@ impl Metrics {
         self.kubernetes_writes.inc();
     }
 
-    /// Counts a node that restarts to take a changed spec.
+    /// Counts a node restart that applies a spec change.
     pub fn restarts(&self) {
         self.restarts.inc();
     }
 
-    /// Counts an answer to whether a node may stop.
+    /// Counts a response to a shutdown permit request.
     pub fn asked_to_stop(&self, may: bool) {
         let answer = if may { "granted" } else { "refused" };
         self.permits.get_or_create(&Permit { answer }).inc();
     }
 }
 
-/// What the endpoints answer from.
+/// The state of the health and metrics endpoints.
 #[derive(Clone)]
 pub struct Health {
-    /// Counters.
+    /// The metrics to export.
     pub metrics: Arc<Metrics>,
-    /// Set once the caches are filled.
+    /// Set after the initial sync of the caches.
     pub warm: Arc<AtomicBool>,
-    /// For the metric.
+    /// The source of the `leader` metric.
     pub leadership: Leadership,
     /// Whether metrics have the label `cluster`.
     pub cluster_label: bool,
 }
 
-/// Serves `/livez`, `/readyz`, `/metrics` and the page's `others` until `stop`.
+/// Serves `/livez`, `/readyz`, `/metrics` and `extra_routes` until `stop`.
 ///
 /// # Errors
 /// When the address cannot be bound.
@@ -285,13 +290,15 @@ pub async fn serve(
         .route("/metrics", get(metrics))
         .with_state(health)
         .merge(others);
+
     let listener = match TcpListener::bind(address).await {
-        // Without IPv6 in the kernel.
+        // Fall back to IPv4 if the kernel has no IPv6.
         Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && error.kind() != ErrorKind::AddrInUse => {
             TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await?
         }
         result => result?,
     };
+
     let service = routes.into_make_service_with_connect_info::<SocketAddr>();
     axum::serve(listener, service).with_graceful_shutdown(stop.cancelled_owned()).await
 }
@@ -315,7 +322,8 @@ async fn metrics(
     Ok(([("content-type", "application/openmetrics-text; version=1.0.0; charset=utf-8")], text))
 }
 
-/// The metrics without the label `cluster`, which is never the first one, and whose values have no quotes.
+/// Removes the label `cluster` from the metrics text. Assumes that it is never the first label and that its
+/// values contain no quotes.
 fn without_cluster(text: &str) -> String {
     let mut parts = text.split(",cluster=\"");
     let first = parts.next().unwrap_or_default().to_owned();

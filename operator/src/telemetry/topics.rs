@@ -7,7 +7,7 @@ use prometheus_client::{
     registry::Registry,
 };
 
-/// How many there are, and how far they are.
+/// The number of KafkaTopics and the progress of their reconciliation.
 pub struct KafkaTopics {
     all: Family<ClusterLabels, Gauge>,
     pending: Family<ClusterLabels, Gauge>,
@@ -31,7 +31,7 @@ impl KafkaTopics {
         new
     }
 
-    /// A pass has left so many of `all` topics over.
+    /// Sets a cluster's total and pending topic counts after a reconciliation.
     pub fn counted(&self, key: &ClusterKey, all: usize, pending: usize) {
         let of = ClusterLabels { namespace: key.namespace.clone(), cluster: key.name.clone() };
         if all == 0 {
@@ -43,7 +43,7 @@ impl KafkaTopics {
         }
     }
 
-    /// Whether topics are looked after at all.
+    /// Records whether topic reconciliation is suspended.
     pub fn given_up(&self, are_given_up: bool) {
         self.given_up.set(i64::from(are_given_up));
     }

@@ -1,4 +1,4 @@
-//! Calls for passes over clusters, from whoever has news of one.
+//! A shared work queue through which any component can trigger the reconciliation of a cluster.
 
 mod queue;
 
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::Instant};
 
-/// Calls for passes. Cheap to clone.
+/// A handle to the work queue. Cheap to clone.
 #[derive(Clone)]
 pub struct Triggers(Arc<Shared>);
 
@@ -26,14 +26,14 @@ impl Default for Triggers {
 }
 
 impl Triggers {
-    /// Asks for a pass over `key` after `delay`.
+    /// Schedules a reconciliation of `key` after `delay`.
     pub fn call(&self, key: ClusterKey, delay: Duration) {
         let at = self.now() + delay;
         self.with(|queue| queue.add(key, at));
         self.0.changed.notify_one();
     }
 
-    /// The keys that were called for, each when it is due.
+    /// A stream of the scheduled keys, each yielded when it is due.
     pub fn calls(self) -> impl Stream<Item = ClusterKey> + Send {
         stream::unfold(self, async |triggers| {
             loop {
@@ -48,12 +48,12 @@ impl Triggers {
         })
     }
 
-    /// A key that is due, if no more than `limit` are being worked on.
+    /// Marks a due key as running and returns it, unless `limit` keys are already running.
     pub fn start(&self, limit: usize) -> Option<ClusterKey> {
         self.with(|queue| queue.start(self.now(), limit))
     }
 
-    /// The work on `key` has ended.
+    /// Marks the reconciliation of `key` as finished.
     pub fn finish(&self, key: &ClusterKey) {
         self.with(|queue| queue.finish(key));
     }
@@ -67,6 +67,7 @@ impl Triggers {
                 None => std::future::pending().await,
             }
         };
+
         tokio::select! {
             biased;
             () = self.0.changed.notified() => {}
@@ -74,7 +75,7 @@ impl Triggers {
         }
     }
 
-    /// Time since this began.
+    /// The time since the queue was created.
     pub fn now(&self) -> Duration {
         self.0.epoch.elapsed()
     }

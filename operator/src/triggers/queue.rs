@@ -1,5 +1,5 @@
-//! When to make a pass over which cluster: a level-triggered queue, bounded by the number of clusters. A key
-//! is never worked on twice at the same time; what comes in meanwhile is one more pass afterwards.
+//! A level-triggered work queue, bounded by the number of clusters. A key is never reconciled concurrently
+//! with itself. Triggers that arrive during its reconciliation are coalesced into one more run.
 
 use kube::{Resource, ResourceExt};
 use ottla_api::conditions::Outcome;
@@ -8,17 +8,17 @@ use std::{
     time::Duration,
 };
 
-/// A cluster, there or not.
+/// Identifies a KafkaCluster, which may not exist.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterKey {
-    /// Its namespace.
+    /// The KafkaCluster's namespace.
     pub namespace: String,
-    /// Its name.
+    /// The KafkaCluster's name.
     pub name: String,
 }
 
 impl ClusterKey {
-    /// That of a cluster that is there.
+    /// The key of a cluster resource.
     pub fn of(cluster: &impl Resource) -> Self {
         Self { namespace: cluster.namespace().unwrap_or_default(), name: cluster.name_any() }
     }
@@ -30,7 +30,7 @@ impl ClusterKey {
         Outcome::degraded("ClusterNotFound", message, false)
     }
 
-    /// The same for a `KafkaTopic` or a `KafkaUser`, whose cluster can be in another namespace.
+    /// Like `not_found`, for a `KafkaTopic` or `KafkaUser`, whose cluster can be in another namespace.
     pub fn not_found_for_member(&self) -> Outcome {
         let mut outcome = self.not_found();
         outcome.message.push_str(
@@ -39,13 +39,13 @@ impl ClusterKey {
         outcome
     }
 
-    /// The condition of a resource that waits for its cluster, which `state`, such as "is hibernated".
+    /// The condition of a resource that waits for its cluster. `state` is a phrase such as "is hibernated".
     pub fn not_ready(&self, state: &str) -> Outcome {
         Outcome::progressing("ClusterNotReady", format!("KafkaCluster {} {state}", self.name))
     }
 }
 
-/// The queue. Times are since any fixed point.
+/// The scheduled and running keys. Times are measured from an arbitrary fixed point.
 #[derive(Debug, Default)]
 pub struct Queue {
     due: BTreeMap<ClusterKey, Duration>,
@@ -53,28 +53,29 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Asks for a pass at `at`, or earlier if one is due earlier.
+    /// Schedules `key` for `at`, unless it is already scheduled earlier.
     pub fn add(&mut self, key: ClusterKey, at: Duration) {
         self.due.entry(key).and_modify(|due| *due = (*due).min(at)).or_insert(at);
     }
 
-    /// A key to work on now, if one is due and no more than `limit` are being worked on.
+    /// Marks the most overdue key as running and returns it, unless `limit` keys are already running.
     pub fn start(&mut self, now: Duration, limit: usize) -> Option<ClusterKey> {
         if self.running.len() >= limit {
             return None;
         }
+
         let key = self.ready().filter(|(_, at)| **at <= now).min_by_key(|(_, at)| **at)?.0.clone();
         self.due.remove(&key);
         self.running.insert(key.clone());
         Some(key)
     }
 
-    /// The pass over `key` has ended.
+    /// Marks the reconciliation of `key` as finished.
     pub fn finish(&mut self, key: &ClusterKey) {
         self.running.remove(key);
     }
 
-    /// When the next key is due that nobody works on.
+    /// The earliest due time among the keys that are not running.
     pub fn next(&self) -> Option<Duration> {
         self.ready().map(|(_, at)| *at).min()
     }
@@ -102,6 +103,7 @@ mod tests {
         queue.add(key("a"), at(60));
         queue.add(key("a"), at(1));
         queue.add(key("a"), at(30));
+
         assert_eq!(queue.next(), Some(at(1)));
         assert_eq!(queue.start(at(0), 9), None);
         assert_eq!(queue.start(at(1), 9), Some(key("a")));
@@ -113,8 +115,10 @@ mod tests {
         let mut queue = Queue::default();
         queue.add(key("a"), at(0));
         assert_eq!(queue.start(at(0), 9), Some(key("a")));
+
         queue.add(key("a"), at(1));
         assert_eq!((queue.next(), queue.start(at(5), 9)), (None, None));
+
         queue.finish(&key("a"));
         assert_eq!(queue.start(at(5), 9), Some(key("a")));
     }
@@ -124,8 +128,10 @@ mod tests {
         let mut queue = Queue::default();
         queue.add(key("a"), at(2));
         queue.add(key("b"), at(1));
+
         assert_eq!(queue.start(at(9), 1), Some(key("b")));
         assert_eq!(queue.start(at(9), 1), None);
+
         queue.finish(&key("b"));
         assert_eq!(queue.start(at(9), 1), Some(key("a")));
     }

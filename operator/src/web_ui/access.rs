@@ -17,6 +17,7 @@ pub fn is_local(peer: SocketAddr) -> bool {
 pub fn redact(view: &mut ClusterView) {
     view.invalid.iter_mut().for_each(|error| HIDDEN.clone_into(error));
     view.certificates.iter_mut().filter(|it| it.kind == "user").for_each(|it| it.name.clear());
+
     let Some(status) = &mut view.status else { return };
     if let Some(SecurityStatus { open_clients, proposed_acls, .. }) = &mut status.security {
         open_clients.clear();
@@ -25,6 +26,7 @@ pub fn redact(view: &mut ClusterView) {
     status.tiered_storage.iter_mut().for_each(|it| it.location.clear());
     status.backup.iter_mut().for_each(|it| it.location.clear());
     status.restore.iter_mut().for_each(|it| it.revoked.clear());
+
     let messages = status.conditions.iter_mut().map(|it| &mut it.message);
     messages.filter(|it| !it.is_empty()).for_each(|it| HIDDEN.clone_into(it));
 }

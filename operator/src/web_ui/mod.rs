@@ -103,6 +103,7 @@ fn views(context: &Context, peer: SocketAddr, is_selected: impl Fn(&ClusterKey) 
         let key = ClusterKey { namespace: cluster.namespace().unwrap_or_default(), name: cluster.name_any() };
         is_selected(&key).then(|| ClusterView::new(key, cluster, context))
     };
+
     let mut all: Vec<_> = context.metrics.clusters.all().iter().filter_map(|it| view(it)).collect();
     if !access::is_local(peer) {
         all.iter_mut().for_each(access::redact);

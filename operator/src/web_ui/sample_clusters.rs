@@ -37,6 +37,7 @@ pub fn context() -> Context {
     let context = SecretStore::default().context(Vec::new());
     let running = [healthy, degraded, upgrading, hibernated].map(|sample| sample(&context));
     let unreadable = resource(&key("staging", "unreadable"), |spec| spec["mode"] = json!("CN=typo"));
+
     let (reader, mut writer) = store();
     for cluster in running.into_iter().chain([resource(&key("staging", "new"), |_| {}), unreadable]) {
         writer.apply_watcher_event(&Event::Apply(serde_json::from_value::<Guarded>(cluster).unwrap()));
@@ -63,6 +64,7 @@ fn degraded(context: &Context) -> Value {
     let message = "pod payments-main-2-0: CrashLoopBackOff: <img src=x onerror=alert(1)> super.users CN=root";
     let mut cluster =
         running(context, &key, &COMBINED, &Outcome::degraded("PodFailing", message, true), "Trial");
+
     let status = &mut cluster["status"];
     let why = Some(("SingleReplica", "topics with one replica: audit, scratch".to_owned()));
     let single = conditions::about(ConditionType::TopicsReplicated, false, why, &[], Some(1), time(0));
@@ -73,17 +75,20 @@ fn degraded(context: &Context) -> Value {
     status["security"]["openClients"] = json!(["internal.tls: \"<u>app</u>\" at 10.1.2.3"]);
     status["security"]["proposedAcls"] =
         json!({"ada-lovelace": [{"resource": {"type": "topic", "name": "payroll"}, "operations": ["Read"]}]});
+
     let mut image =
         metadata(&[("payments", &[&[0, 1, 2][..]; 60]), ("scratch", &[&[2]]), ("audit", &[&[0]])]);
     (0..60).for_each(|index| change(&mut image, "payments", index, 0, &[0, 1]));
     change(&mut image, "scratch", 0, -1, &[2]);
     add_tiering(status, &mut image, "payments", "ledger-bucket");
     context.metadata.know_from(&key, image, names::voter_address("payments-main-0", "shop"));
+
     let mut expiries = context.metrics.certificates.of("shop", "payments");
     expiries.insert(("listener", "internal".to_owned()), in_days(5));
     context.metrics.certificates.set("shop", "payments", expiries);
     let user = |name: &str, days| (("user", name.to_owned()), in_days(days));
     context.metrics.certificates.set_users("shop", "payments", [user("a", 9), user("billing-app", 2)].into());
+
     add_traffic(context, &key, 900, "<b>kitchen</b>", 0..3);
     cluster
 }
@@ -94,16 +99,19 @@ fn upgrading(context: &Context) -> Value {
     let message = "node 1 is restarting".to_owned();
     let outcome = Outcome { reason: "Restarting", message, state: State::ReadyProgressing };
     let mut cluster = running(context, &key, &COMBINED, &outcome, "Absent");
+
     let status = &mut cluster["status"];
     let new = IMAGE.replace("0.1.0", "0.2.0");
     let changes = [format!("image {IMAGE} to {new}")];
     status["nodes"][1]["ready"] = json!(false);
     status["plan"] = json!({"id": "1", "nodes": [{"node": 0, "changes": changes}]});
     status["rollout"] = json!({"state": "Restarting", "node": 1});
+
     context.clusters.update_reading(&key, |it| it.nodes.get_mut(&2).unwrap().image = Some(new));
     context.clusters.update(&key, |state| state.rolls.began(2, "first", &changes, time(-60)));
     context.clusters.update(&key, |state| state.rolls.observe(|_| true, true, time(-48)));
     context.clusters.update(&key, |state| state.rolls.began(1, "second", &changes, time(-8)));
+
     let image = metadata(&[("clicks", &[&[0, 2][..]; 48])]);
     context.metadata.know_from(&key, image, names::voter_address("clicks-main-2", "analytics"));
     add_traffic(context, &key, 310_000, "sessions", 0..3);
@@ -135,10 +143,12 @@ fn running(context: &Context, key: &ClusterKey, pools: &[Pool], outcome: &Outcom
         let deployed = DeployedNode { image: Some(IMAGE.to_owned()), roles: roles.to_vec() };
         context.clusters.update_reading(key, |it| it.nodes.insert(id, deployed));
     }
+
     let days = [("cluster-ca", 3400), ("clients-ca", 3400), ("operator", 71), ("node", 64)];
     let expiries: Expiries =
         days.map(|(kind, days)| ((kind, format!("{name}-{kind}")), in_days(days))).into();
     context.metrics.certificates.set(namespace, name, expiries);
+
     let is_secured = stage != "Absent";
     let mut cluster = resource(key, |_| {});
     cluster["status"] = json!({
@@ -172,6 +182,7 @@ fn add_tiering(status: &mut Value, image: &mut MetadataImage, topic: &str, bucke
         let condition = conditions::about(type_, holds, None, &[], Some(1), time(0));
         status["conditions"].as_array_mut().unwrap().push(json!(condition));
     }
+
     for (name, value) in
         [("remote.storage.enable", "true"), ("local.retention.ms", "3600000"), ("retention.ms", "-1")]
     {
@@ -204,6 +215,7 @@ fn add_traffic(
     });
     let lag = Lag { name: group.to_owned(), members: 2, lag: 700, topic: Some(key.name.clone()) };
     let disk = Disk { volume: 0, total: 100 << 30, usable: 62 << 30, is_full: false };
+
     context.clusters.update_reading(key, |it| {
         it.rates = rates.collect();
         it.lags = Some((Instant::now(), Lags { count: 1, named: vec![lag], is_partial: false }));

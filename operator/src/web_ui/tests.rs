@@ -38,6 +38,7 @@ async fn fetch_json(context: &Arc<Context>, path: &str, peer: &str) -> Value {
         Value::Array(all) => all.as_mut_slice(),
         one => std::slice::from_mut(one),
     };
+
     for cluster in clusters {
         assert!(cluster["now"].is_i64());
         cluster["now"] = json!(NOW);
@@ -91,6 +92,7 @@ async fn every_script_of_the_page_is_served() {
     let scripts: Vec<_> =
         page.split("<script src=\"").skip(1).filter_map(|it| it.split('"').next()).collect();
     assert_eq!(scripts.len(), FILES.len() - 1);
+
     for script in scripts {
         let file = fs::read_to_string(format!("{}/src/web_ui/{script}", env!("CARGO_MANIFEST_DIR"))).unwrap();
         assert_eq!(fetch(&context, &format!("/{script}"), LOCAL[0], false).await, (StatusCode::OK, file));
@@ -137,6 +139,7 @@ async fn only_routes_that_show_consumer_lag_start_its_collection() {
         (DEGRADED, StatusCode::OK, true),
         ("/clusters", StatusCode::OK, true),
     ];
+
     for (path, status, collects) in cases {
         let context = samples();
         assert_eq!(fetch(&context, path, LOCAL[0], false).await.0, status);
@@ -152,15 +155,18 @@ async fn the_browser_tests_have_the_current_responses() {
         let [namespace, name] = ["namespace", "name"].map(|field| it[field].as_str().unwrap());
         requests.push(("local", format!("/clusters/{namespace}/{name}")));
     }
+
     let mut current = vec![json!({"contentSecurityPolicy": POLICY})];
     for (client, path) in requests {
         let body = fetch_json(&context, &path, if client == "local" { LOCAL[0] } else { REMOTE[0] }).await;
         current.push(json!({"client": client, "path": path, "body": body}));
     }
+
     if std::env::var_os("OTTLA_UPDATE_FIXTURES").is_some() {
         let lines: Vec<_> = current.iter().map(Value::to_string).collect();
         fs::write(RECORDING, lines.join("\n") + "\n").unwrap();
     }
+
     let recorded = fs::read_to_string(RECORDING).unwrap();
     let recorded: Vec<Value> = recorded.lines().map(|it| serde_json::from_str(it).unwrap()).collect();
     assert!(recorded == current, "{RECORDING} is out of date: rerun this test with OTTLA_UPDATE_FIXTURES=1");

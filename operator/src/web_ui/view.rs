@@ -111,12 +111,14 @@ impl ClusterView {
         {
             health.set_points(backup);
         }
+
         let expiries = context.metrics.certificates.of(&key.namespace, &key.name).into_iter();
         let certificate = |((kind, name), at): ((&'static str, String), i64)| Certificate {
             kind,
             name,
             expires_at: at.saturating_mul(1000),
         };
+
         Self {
             invalid: cluster.0.as_ref().err().map(|invalid| invalid.error.clone()),
             is_standby: context.writer.is_leading().is_err(),
@@ -214,6 +216,7 @@ fn tiered_topics(image: &MetadataImage) -> Listing<TieredTopic> {
             config: shown.map(|(key, it)| (key.to_string(), it.to_string())).collect(),
         }
     };
+
     let all = || metadata::tiered_topics(image);
     Listing { count: all().count(), named: all().take(MAX_NAMED).map(topic).collect() }
 }

@@ -1,7 +1,7 @@
-//! What was applied last, so that an object that is as it was left is not written again: while a cluster
-//! starts there are many passes, and each write is one of etcd's syncs.
+//! Remembers the last apply of each object, to skip redundant writes. A starting cluster is reconciled many
+//! times, and each write costs an fsync in etcd.
 //!
-//! An object is compared as a whole, but for its status: whoever changes any of it by hand has it put right.
+//! The whole object except its status is compared, so any manual change is detected and reverted.
 
 use crate::digest::digest;
 use kube::{Resource, ResourceExt};
@@ -15,10 +15,10 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// What nobody has looked at for so long is gone, with its cluster.
+/// A record that is unused for this long belongs to a deleted object, and is evicted.
 const KEPT: Duration = Duration::from_secs(3600);
 
-/// By the objects' uids.
+/// The last apply of each object, by UID.
 #[derive(Debug, Default)]
 pub struct Applied(Mutex<HashMap<String, Record>>);
 
@@ -32,22 +32,24 @@ struct Record {
 }
 
 impl Applied {
-    /// `wanted` was sent, and the object `became` this.
+    /// Records that applying `desired` resulted in `stored`.
     pub fn note<K: Resource + Serialize>(&self, wanted: &K, became: &K) {
         let Some(uid) = became.uid() else { return };
         let record =
             Record { sent: content(wanted), became: content(became), matched: None, seen: Instant::now() };
+
         let mut records = self.0.lock();
         records.retain(|_, record| record.seen.elapsed() < KEPT);
         records.insert(uid, record);
     }
 
-    /// Whether `present` is what became of `wanted`.
+    /// Whether `desired` was the last object applied, and `live` has not changed since.
     pub fn is_current<K: Resource + Serialize>(&self, wanted: &K, present: &K) -> bool {
         let Some(uid) = present.uid() else { return false };
         let mut hasher = DefaultHasher::new();
         [wanted, present].map(|it| serde_json::to_vec(it).unwrap_or_default()).hash(&mut hasher);
         let hash = Some(hasher.finish());
+
         let mut records = self.0.lock();
         let record = records
             .get_mut(&uid)
@@ -56,12 +58,13 @@ impl Applied {
     }
 }
 
-/// Digest of what users and controllers want of an object, without what they report.
+/// The digest of an object without its status and server-maintained metadata.
 fn content<K: Serialize>(object: &K) -> String {
-    // By its text, in which it is sent, too: to write every kind in a second way would be half a megabyte of
-    // code.
+    // Go through JSON text, as requests do. Instantiating a second serializer for every kind would add half a
+    // megabyte of code.
     let text = serde_json::to_vec(object).unwrap_or_default();
     let mut object: Value = serde_json::from_slice(&text).unwrap_or_default();
+
     if let Some(fields) = object.as_object_mut() {
         fields.remove("status");
     }
@@ -91,11 +94,13 @@ mod tests {
         let there =
             |version, port| service(json!({"name": "a", "uid": "u", "resourceVersion": version}), port);
         assert!(!applied.is_current(&wanted, &there("1", 1)));
+
         applied.note(&wanted, &there("1", 1));
         assert!(applied.is_current(&wanted, &there("1", 1)));
         assert!(applied.is_current(&wanted, &there("2", 1)), "its status has changed");
         assert!(!applied.is_current(&wanted, &there("2", 2)), "by hand");
         assert!(!applied.is_current(&service(json!({"name": "a"}), 2), &there("1", 1)), "by the spec");
+
         let successor = service(json!({"name": "a", "uid": "v"}), 1);
         assert!(!applied.is_current(&wanted, &successor), "made anew");
     }

@@ -1,5 +1,5 @@
-//! Writing: server-side apply with one field manager, and pruning of what the spec does not ask for any more.
-//! Only while the Lease is held.
+//! Writes to Kubernetes: server-side apply with a single field manager, and pruning of objects that the spec
+//! no longer requires. Every write requires the Lease.
 
 mod applied;
 
@@ -21,13 +21,12 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
-/// What fails for so long is told to users.
+/// A transient failure is reported to users once it has lasted this long.
 pub const TOLD_AFTER: Duration = Duration::from_secs(2);
-/// Objects that are written at the same time.
 const AT_ONCE: usize = 8;
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 
-/// The one way to change the Kubernetes cluster.
+/// Performs the operator's writes to Kubernetes objects.
 #[derive(Clone)]
 pub struct Writer {
     client: Client,
@@ -36,13 +35,13 @@ pub struct Writer {
     applied: Arc<Applied>,
 }
 
-/// Why a write did not happen.
+/// A failed write.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    /// Another instance of the operator writes.
+    /// This operator instance is not the leader.
     #[error("this operator instance does not hold the leader election Lease, so it makes no changes")]
     NotLeader,
-    /// Somebody else's object has the name.
+    /// An object with this name exists and does not belong to the cluster.
     #[error(
         "{kind} {name} exists and does not belong to this cluster, which needs that name; check what uses \
          it before you rename or delete it"
@@ -50,7 +49,7 @@ pub enum WriteError {
     NameTaken {
         /// Kind of the object.
         kind: String,
-        /// Its name.
+        /// Name of the object.
         name: String,
     },
     /// A Secret with the name of one of the cluster's CAs lacks the cluster's labels.
@@ -64,43 +63,42 @@ pub enum WriteError {
         /// Name of the cluster.
         cluster: String,
     },
-    /// An object that was to be created exists by now.
+    /// Another client created the object first.
     #[error("{kind} {name} was created by another client during this reconciliation; will retry")]
     Appeared {
         /// Kind of the object.
         kind: String,
-        /// Its name.
+        /// Name of the object.
         name: String,
     },
-    /// The cluster cannot go on without a CA: the Secret, the problem and the fix.
+    /// A required CA is unusable. The message names the Secret, the problem and the fix.
     #[error("{0}")]
     SecretUnusable(String),
-    /// The API server did not answer in time.
+    /// The request timed out.
     #[error("{kind} {name}: the request to the API server timed out")]
     Deadline {
         /// Kind of the object.
         kind: String,
-        /// Its name.
+        /// Name of the object.
         name: String,
     },
-    /// What was to be written cannot be made.
+    /// A certificate for the object could not be issued.
     #[error("{0}")]
     Certificate(String),
-    /// The API server refused, or could not be asked.
+    /// The API server rejected the request or was unreachable.
     #[error("{kind} {name}: {}", crate::api_error::describe(.source))]
     Api {
         /// Kind of the object.
         kind: String,
-        /// Its name.
+        /// Name of the object.
         name: String,
-        /// The answer.
+        /// The underlying error.
         source: Box<kube::Error>,
     },
 }
 
 impl WriteError {
-    /// The API server's message, where it judged the object and the same request would be judged the same
-    /// again.
+    /// The error message, if the write was rejected and a retry would fail in the same way.
     pub fn refusal(&self) -> Option<String> {
         match self {
             Self::NameTaken { .. } | Self::ForeignAuthority { .. } | Self::SecretUnusable(_) => {
@@ -116,8 +114,8 @@ impl WriteError {
         }
     }
 
-    /// What users are to know when nothing else has come for the time `failing_for`: a refusal at once.
-    /// Anything else, such as an admission webhook that does not answer, once it has lasted.
+    /// The message for users after writes have failed for `failing_for`. A rejection is reported immediately.
+    /// Other errors, such as an admission webhook timeout, are reported only if they persist.
     pub fn told(&self, failing_for: Duration) -> Option<String> {
         let lasts = failing_for >= TOLD_AFTER && !matches!(self, Self::NotLeader);
         self.refusal().or_else(|| lasts.then(|| self.to_string()))
@@ -128,8 +126,8 @@ impl WriteError {
         self.status() == Some(409)
     }
 
-    /// Whether the very object that was meant is gone. Where another one has its name, newer API servers call
-    /// the uid an invalid change of that one.
+    /// Whether the object with the requested UID no longer exists. If it was recreated under the same name,
+    /// newer API servers report an invalid change of `metadata.uid`.
     fn is_of_the_gone(&self) -> bool {
         let Self::Api { source, .. } = self else { return false };
         let kube::Error::Api(status) = source.as_ref() else { return false };
@@ -159,21 +157,21 @@ impl Writer {
     /// Whether this instance may write.
     ///
     /// # Errors
-    /// When it may not.
+    /// Fails if it does not hold the Lease.
     pub fn is_leading(&self) -> Result<(), WriteError> {
         self.leadership.check().map_err(|_| WriteError::NotLeader)
     }
 
-    /// For reading.
+    /// The Kubernetes client, for reads.
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Applies those of `objects` that are not as they were left; `present` are those that are known to
-    /// belong to the cluster. What they are then, in the same order.
+    /// Applies `objects`, skipping those that are unchanged since their last apply. `present` lists the
+    /// existing objects known to belong to the cluster. Returns the resulting objects in the same order.
     ///
     /// # Errors
-    /// The first object that is refused. Others may be applied.
+    /// Returns the first failure. Other objects may have been applied.
     pub async fn apply<K>(&self, namespace: &str, objects: &[K], present: &[K]) -> Result<Vec<K>, WriteError>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
@@ -185,8 +183,8 @@ impl Writer {
         self.apply_as(namespace, objects, present, |_| None).await
     }
 
-    /// The same with objects that are sent `as` something else: with fields that their types lack. What they
-    /// are then is read without these.
+    /// Like `apply`, but `body` can override the JSON sent for an object, to include fields that its Rust
+    /// type lacks. The returned objects omit those fields.
     ///
     /// # Errors
     /// As [`Self::apply`].
@@ -227,6 +225,7 @@ impl Writer {
             Some(_) => {}
             None => self.refuse_foreign(api, object, &name).await?,
         }
+
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
         let became = match sent {
             Some(sent) => {
@@ -255,14 +254,15 @@ impl Writer {
         if api.get_metadata_opt(&name).await.map_err(|e| failed::<K>(&name, e))?.is_some() {
             return Err(WriteError::Appeared { kind: K::kind(&()).into_owned(), name });
         }
+
         let parameters = PatchParams::apply(FIELD_MANAGER);
         self.write::<K, _>(&name, api.patch(&name, &parameters, &Patch::Apply(object))).await.map(drop)
     }
 
-    /// Has the API server judge an object without writing it.
+    /// Validates an object with a server-side dry run.
     ///
     /// # Errors
-    /// When it would refuse.
+    /// The request failed, or the API server would reject the object.
     pub async fn try_out<K>(&self, namespace: &str, name: &str, object: &Value) -> Result<(), WriteError>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
@@ -272,7 +272,7 @@ impl Writer {
         self.write::<K, _>(name, api.patch(name, &parameters, &Patch::Apply(object))).await.map(drop)
     }
 
-    /// An object that is there without our labels is somebody's own; applying would take it over.
+    /// Fails if the object exists without our labels, because applying would take it over from its owner.
     async fn refuse_foreign<K>(&self, api: &Api<K>, object: &K, name: &str) -> Result<(), WriteError>
     where
         K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned,
@@ -286,7 +286,7 @@ impl Writer {
         Err(WriteError::NameTaken { kind: K::kind(&()).into_owned(), name: name.to_owned() })
     }
 
-    /// Deletes what is `present`, owned by `owner` and not among `wanted`.
+    /// Deletes the objects in `present` that are owned by `owner` and not named in `wanted`.
     ///
     /// # Errors
     /// The first object that cannot be deleted.
@@ -309,11 +309,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Gives the StatefulSet with this very `uid` so many replicas, and changes nothing else of it; one that
-    /// is gone or has a successor is left alone.
+    /// Sets only the replica count of the StatefulSet with this `uid`. Does nothing if it was deleted or
+    /// recreated.
     ///
     /// # Errors
-    /// When the API server refuses.
+    /// The request failed or was rejected.
     pub async fn scale(
         &self,
         namespace: &str,
@@ -325,11 +325,10 @@ impl Writer {
         self.amend_if_there::<StatefulSet>(namespace, name, &change).await
     }
 
-    /// Sets a label of the object with this very `uid`, or takes it off; one that is gone or has a successor
-    /// is left alone.
+    /// Sets or removes a label of the object with this `uid`. Does nothing if it was deleted or recreated.
     ///
     /// # Errors
-    /// When the API server refuses.
+    /// The request failed or was rejected.
     pub async fn label<K>(
         &self,
         namespace: &str,
@@ -345,11 +344,11 @@ impl Writer {
         self.amend_if_there::<K>(namespace, name, &change).await
     }
 
-    /// As [`Writer::amend`], where the object is there still: with the `uid` in the change it is this very
-    /// one.
+    /// Like `patch`, but does nothing if the object was deleted. If `change` includes the `uid`, a recreated
+    /// object is also left unchanged.
     ///
     /// # Errors
-    /// When the API server refuses.
+    /// The request failed or was rejected.
     pub async fn amend_if_there<K>(
         &self,
         namespace: &str,
@@ -365,10 +364,10 @@ impl Writer {
         }
     }
 
-    /// Deletes the object with this very `uid`; one that is gone or has a successor is left alone.
+    /// Deletes the object with this `uid`. Does nothing if it was already deleted or recreated.
     ///
     /// # Errors
-    /// When the API server refuses.
+    /// The request failed or was rejected.
     pub async fn delete<K>(&self, namespace: &str, name: &str, uid: String) -> Result<(), WriteError>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
@@ -376,16 +375,17 @@ impl Writer {
         let preconditions = Some(Preconditions { uid: Some(uid), resource_version: None });
         let parameters = DeleteParams { preconditions, ..DeleteParams::default() };
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
+
         match self.write::<K, _>(name, api.delete(name, &parameters)).await {
             Err(error) if error.is_of_the_gone() => Ok(()),
             result => result.map(drop),
         }
     }
 
-    /// Changes some fields of an object, whoever else has set them; the object as it is then.
+    /// Applies a JSON merge patch, regardless of field ownership. Returns the updated object.
     ///
     /// # Errors
-    /// When the API server refuses.
+    /// The request failed or was rejected.
     pub async fn amend<K>(&self, namespace: &str, name: &str, change: &Value) -> Result<K, WriteError>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + DeserializeOwned,
@@ -396,10 +396,10 @@ impl Writer {
         self.write::<K, _>(name, api.patch(name, &parameters, &Patch::Merge(change))).await
     }
 
-    /// Applies a status. By its text alone, so that it works for an object that does not parse.
+    /// Applies a status. Uses the dynamic API, so that it also works for an object that does not parse.
     ///
     /// # Errors
-    /// When the API server refuses.
+    /// The request failed or was rejected.
     pub async fn status<K>(
         &self,
         namespace: &str,
@@ -413,14 +413,15 @@ impl Writer {
         let api: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), namespace, &kind);
         let body = json!({ "apiVersion": kind.api_version, "kind": kind.kind, "metadata": {"name": name}, "status": status });
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
+
         match self.write::<K, _>(name, api.patch_status(name, &parameters, &Patch::Apply(&body))).await {
-            // Gone meanwhile.
+            // The object was deleted in the meantime.
             Err(error) if error.status() == Some(404) => Ok(()),
             result => result.map(drop),
         }
     }
 
-    /// Changes some fields of the status of this very object. [`Self::status`] leaves them alone.
+    /// Merge-patches the status of the object with this UID. [`Self::status`] preserves the patched fields.
     ///
     /// # Errors
     /// The API server rejects the patch, also if the object is gone.
@@ -435,13 +436,14 @@ impl Writer {
         let body = json!({
             "apiVersion": kind.api_version, "kind": kind.kind, "metadata": {"uid": object.uid()}, "status": change,
         });
+
         let parameters =
             PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
         self.write::<K, _>(&name, api.patch_status(&name, &parameters, &Patch::Merge(&body))).await.map(drop)
     }
 
-    /// Every write goes through here: begun while the Lease is held, and given up when it is not any more, or
-    /// after [`REQUEST`].
+    /// Every write goes through here. It starts only while the Lease is held, and is cancelled when the Lease
+    /// is lost or after [`REQUEST`].
     async fn write<K: Resource<DynamicType = ()>, T>(
         &self,
         name: &str,
@@ -449,6 +451,7 @@ impl Writer {
     ) -> Result<T, WriteError> {
         self.is_leading()?;
         self.metrics.writes();
+
         tokio::select! {
             biased;
             () = self.leadership.ended() => Err(WriteError::NotLeader),
@@ -461,7 +464,7 @@ impl Writer {
 }
 
 /// Whether two sets of labels name the same cluster and manager. Readers must use the same test as the
-/// writer, which would otherwise overwrite an object that they took for missing.
+/// writer, which would otherwise overwrite an object that they considered missing.
 pub fn has_same_owner(found: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
     [names::CLUSTER, MANAGED_BY].into_iter().all(|key| found.get(key) == wanted.get(key))
 }

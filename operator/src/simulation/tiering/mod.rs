@@ -90,11 +90,13 @@ impl WantedStore {
         world.clusters.values_mut().for_each(|it| it.object_store.key.clone_from(&accepted));
         let secret = json!({"apiVersion": "v1", "kind": "Secret",
             "data": {"access-key-id": certificates::bytes("id"), "secret-access-key": given}});
+
         let bucket = format!("bucket-{}", self.bucket + usize::from(self.has(Mistake::OtherBucket)));
         let endpoint = if self.has(Mistake::InvalidStore) { "http://store:99999" } else { "http://store" };
         let s3 = json!({"bucket": bucket, "region": self.region.to_string(), "endpoint": endpoint});
         let store = json!({"apiVersion": "ottla.dev/v1alpha1", "kind": "KafkaObjectStore",
             "spec": {"s3": s3, "credentials": {"secret": STORE}}});
+
         for (kind, object, omitted) in
             [(SECRETS, secret, Mistake::NoSecret), (STORES, store, Mistake::NoStore)]
         {
@@ -116,6 +118,7 @@ impl Player {
                 ensure(found["reason"] == reason, format!("{type_} is {found}, not {reason}"))
             });
         }
+
         let wanted = self.wanted.store.get_or_insert_default();
         let mut world = self.harness.world.lock();
         let store = &mut world.clusters.values_mut().next().unwrap().object_store;
@@ -136,6 +139,7 @@ impl Player {
             StoreStep::TakeOver => annotate_as_advised(&mut world, "StoreFenced", names::STORE_TAKEOVER),
             StoreStep::Expect(..) => {}
         }
+
         world.ledger.has_disabled_tiering = wanted.is_disabled;
         Ok(())
     }
@@ -185,6 +189,7 @@ impl Wanted {
             let is_off = kafka.nodes.values().all(|it| it.store_location().is_none());
             return ensure(is_off && found == ["", ""], "tiered storage is still on");
         };
+
         ensure(found == ["True", "False"], format!("StoreReachable and StoreFenced are {found:?}"))?;
         ensure(metadata::tiered_topics(&kafka.image).eq([TOPIC]), "the topic is not tiered")?;
         for node in kafka.nodes.values() {
@@ -193,6 +198,7 @@ impl Wanted {
                 && node.config.remote_storage.store["storage.s3.region"] == wanted.region.to_string();
             ensure(is_current, format!("node {} does not use the current store", node.id))?;
         }
+
         INTERNAL_TOPICS.iter().try_for_each(|name| {
             let minimum = kafka.image.configs.topic(name).get("min.insync.replicas").cloned();
             let expected = if self.spec.replicas >= 3 { "2" } else { "1" };
@@ -207,12 +213,14 @@ fn generate(seed: u64) -> History {
     let mistakes = [NoStore, NoSecret, InvalidStore, OtherBucket, WrongKey, NoTieredStorage, NoTopicConfig];
     let others = [StoreStep::EditRegion, StoreStep::RotateKey, StoreStep::ToggleOutage];
     let all = [&mistakes.map(StoreStep::Make)[..], &others].concat();
+
     let mut history = History::generate(seed);
     let mut rng = Rng::new(!seed);
     for step in std::mem::replace(&mut history.steps, vec![Step::Store(StoreStep::Enable), Step::Settle]) {
         history.steps.extend(rng.one_in(2).then(|| Step::Store(all[rng.below(all.len())])));
         history.steps.push(step);
     }
+
     // A re-created cluster that has not started yet rightly refuses to start without its store.
     let re_creates =
         |it: &Step| matches!(it, Step::Reapply | Step::ReapplyWithoutUser(_) | Step::RestoreWithoutTopic(_));

@@ -33,6 +33,7 @@ fn restarts(steps: &[Step]) -> bool {
     on_large_stack(|| {
         let mut player = Player::new(0, &history(&[]));
         player.converge().unwrap();
+
         let [before, after] = [&history(&[]).steps[..], steps].map(|steps| {
             for step in steps {
                 player.take(*step).unwrap();

@@ -19,8 +19,10 @@ const PAUSE: Duration = Duration::from_secs(5);
 
 /// Watches a namespace (all without one) until `stop`.
 pub async fn run(context: Arc<Context>, scope: Option<&str>, stop: CancellationToken) {
-    let drills = watch_children::<Job>(&context, scope, names::DRILL_OF, |it| it.backup.is_some());
-    let has_gateway = |it: &KafkaClusterSpec| it.listeners.iter().any(|it| it.type_ == ListenerType::Gateway);
+    let drills = watch_children::<Job>(&context, scope, names::DRILL_OF, |spec| spec.backup.is_some());
+    let has_gateway = |spec: &KafkaClusterSpec| {
+        spec.listeners.iter().any(|listener| listener.type_ == ListenerType::Gateway)
+    };
     let routes = watch_children::<TlsRoute>(&context, scope, names::CLUSTER, has_gateway);
     stop.run_until_cancelled(futures::future::join3(watch(&context, scope), drills, routes)).await;
 }
@@ -34,7 +36,13 @@ async fn watch_children<K>(
 ) where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + Send + 'static,
 {
-    while !context.metrics.clusters.all().iter().any(|it| it.0.as_ref().is_ok_and(|it| needs(&it.spec))) {
+    while !context
+        .metrics
+        .clusters
+        .all()
+        .iter()
+        .any(|guarded| guarded.0.as_ref().is_ok_and(|cluster| needs(&cluster.spec)))
+    {
         tokio::time::sleep(PAUSE).await;
     }
 
@@ -42,7 +50,7 @@ async fn watch_children<K>(
     let labeled = watcher::Config::default().labels(label);
     let mut children = watcher(api, labeled).default_backoff().touched_objects().boxed();
     while let Some(child) = children.next().await {
-        match child.map(|it| it.namespace().zip(it.labels().get(label).cloned())) {
+        match child.map(|object| object.namespace().zip(object.labels().get(label).cloned())) {
             Ok(Some((namespace, name))) => context.metadata.call(&ClusterKey { namespace, name }),
             Ok(None) => {}
             Err(error) => {
@@ -72,17 +80,17 @@ async fn watch(context: &Context, scope: Option<&str>) {
 /// The clusters in `scope` that refer to a store, each with the store's name.
 fn references(context: &Context, scope: Option<&str>) -> Vec<(ClusterKey, String)> {
     let all = context.metrics.clusters.all();
-    let clusters = all.iter().filter_map(|it| it.0.as_ref().ok());
+    let clusters = all.iter().filter_map(|guarded| guarded.0.as_ref().ok());
     clusters
         .flat_map(|cluster| {
             let spec = &cluster.spec;
             let stores = [
-                spec.tiered_storage.as_ref().map(|it| &it.store),
-                spec.backup.as_ref().map(|it| &it.store),
-                spec.restore.as_ref().map(|it| &it.store),
+                spec.tiered_storage.as_ref().map(|tiering| &tiering.store),
+                spec.backup.as_ref().map(|backup| &backup.store),
+                spec.restore.as_ref().map(|restore| &restore.store),
             ];
             stores.into_iter().flatten().map(move |name| (ClusterKey::of(cluster), name.clone()))
         })
-        .filter(|(cluster, _)| scope.is_none_or(|it| it == cluster.namespace))
+        .filter(|(cluster, _)| scope.is_none_or(|namespace| namespace == cluster.namespace))
         .collect()
 }

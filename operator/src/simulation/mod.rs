@@ -202,7 +202,7 @@ fn a_user_gets_its_finalizer_back_after_a_replace() {
 
 #[test]
 fn a_user_that_is_deleted_right_after_a_replace_is_revoked() {
-    let [ada, carol] = [0, 2].map(|it| [Step::ReplaceUser(it), Step::DeleteUser(it)]);
+    let [ada, carol] = [0, 2].map(|user| [Step::ReplaceUser(user), Step::DeleteUser(user)]);
     assert_passes(&[&ada[..], &carol, &[Step::Wait { seconds: 200 }]].concat());
     assert_passes(&[&ada[..], &carol, &[Step::ApplyUser(0), Step::ApplyUser(2)]].concat());
 }
@@ -222,7 +222,7 @@ fn the_operator_stops_writing_while_a_users_secret_is_rejected() {
             player.converge().unwrap();
 
             let world = player.harness.world.clone();
-            let [dave, erin] = ["dave", "erin"].map(|it| key(USERS, it));
+            let [dave, erin] = ["dave", "erin"].map(|name| key(USERS, name));
             let mut other = manifests::user("erin");
             other["spec"]["authentication"]["password"] =
                 json!({"valueFrom": {"secretKeyRef": {"name": "missing", "key": "password"}}});
@@ -289,7 +289,7 @@ fn a_cluster_over_the_memory_budget_is_reported() {
         MEMORY_LIMIT.set(Some(3_000));
         player.take(Step::Crash { after_writes: 0, down_seconds: 2 }).unwrap();
         let is_reported = |world: &World| {
-            ensure(world.trace.iter().any(|it| it.contains("TopicsNotLookedAfter")), "there is no event")
+            ensure(world.trace.iter().any(|line| line.contains("TopicsNotLookedAfter")), "there is no event")
         };
         player.harness.run_until(120, is_reported).unwrap();
     });
@@ -313,7 +313,7 @@ fn a_user_that_is_deleted_during_hibernation_says_what_it_waits_for() {
                 .lock()
                 .store
                 .get(&key(USERS, "ada"))
-                .map(|it| it.condition("Ready").to_string())
+                .map(|user| user.condition("Ready").to_string())
         };
         assert!(ready(&player).unwrap().contains("is hibernated, so the user's credentials"));
 
@@ -370,7 +370,8 @@ fn a_seed_replays_exactly() {
     for seed in seeds::from_environment("OTTLA_OPERATOR_REPLAY", 0, 4) {
         let [first, second] = [(); 2].map(|()| play(seed, &History::generate(seed), None).1);
         let same = first.iter().zip(&second).take_while(|(a, b)| a == b).count();
-        let [first, second] = [&first, &second].map(|it| &it[same.saturating_sub(5)..it.len().min(same + 5)]);
+        let [first, second] =
+            [&first, &second].map(|trace| &trace[same.saturating_sub(5)..trace.len().min(same + 5)]);
         assert!(first == second, "seed {seed} diverges: {first:#?} and {second:#?}");
     }
 }

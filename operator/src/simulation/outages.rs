@@ -44,7 +44,7 @@ fn simulate(replicas: usize, run: impl FnOnce(&mut Player, usize) -> Verdict + S
 fn block_start(player: &mut Player, node: usize) -> Verdict {
     let pod = key(PODS, &format!("{CLUSTER}-main-{node}-0"));
     let mut volumes = player.harness.world.lock().store.get(&pod).unwrap()["spec"]["volumes"].clone();
-    volumes.as_array_mut().unwrap().retain(|it| it["configMap"].is_null());
+    volumes.as_array_mut().unwrap().retain(|volume| volume["configMap"].is_null());
 
     let patch = json!({"spec": {"volumes": volumes}});
     player.harness.world.lock().store.patch(&pod, Actor::Kubernetes, &patch).unwrap();

@@ -82,7 +82,7 @@ impl Player {
         let users = self.wanted.users.iter().map(|name| (key(USERS, name), manifests::user(name)));
         let spec = self.wanted.rejected.as_ref().unwrap_or(&self.wanted.spec);
 
-        self.wanted.store.iter().for_each(|it| it.apply(&mut world));
+        self.wanted.store.iter().for_each(|store| store.apply(&mut world));
         if spec.has_backup {
             world.create_backup_store();
         }
@@ -90,8 +90,12 @@ impl Player {
         for (key, mut manifest) in
             [(key(CLUSTERS, CLUSTER), spec.manifest())].into_iter().chain(topics).chain(users)
         {
-            self.wanted.store.iter().for_each(|it| it.amend(&key.name, &mut manifest["spec"]));
-            if world.store.update(&key, Actor::User, |it| it["spec"] = manifest["spec"].clone()).is_err() {
+            self.wanted.store.iter().for_each(|store| store.amend(&key.name, &mut manifest["spec"]));
+            if world
+                .store
+                .update(&key, Actor::User, |stored| stored["spec"] = manifest["spec"].clone())
+                .is_err()
+            {
                 world.store.create(&key, manifest, Actor::User).unwrap();
             }
         }
@@ -170,7 +174,7 @@ impl Player {
         let world = self.harness.world.clone();
         let kinds = [CLAIMS, SECRETS, CONFIG_MAPS, CLUSTERS, TOPICS, USERS];
         let backup = kinds.map(|kind| world.lock().store.list(kind, NAMESPACE)).concat();
-        if backup.iter().any(|it| it.is_terminating() || it["status"]["phase"] == "Lost") {
+        if backup.iter().any(|object| object.is_terminating() || object["status"]["phase"] == "Lost") {
             return Ok(());
         }
 
@@ -181,7 +185,7 @@ impl Player {
 
         self.harness.create_namespace(NAMESPACE);
         self.wanted.topics.remove(omitted);
-        for object in backup.iter().filter(|it| it.key != key(TOPICS, omitted)) {
+        for object in backup.iter().filter(|object| object.key != key(TOPICS, omitted)) {
             // Like Velero, this skips an object that exists already.
             drop(world.lock().store.create(&object.key, restored(object), Actor::User));
             let seconds = if object.key.kind.starts_with("kafka") { world.lock().random(0, 10) } else { 0 };
@@ -230,11 +234,11 @@ impl Wanted {
                 world.store.patch(&cluster.key, Actor::User, &patch).unwrap();
             }
             Step::ApplyTopic(index) => {
-                let present = world.kafka().and_then(|it| it.image.topics.by_name(TOPIC_NAMES[index]));
+                let present = world.kafka().and_then(|kafka| kafka.image.topics.by_name(TOPIC_NAMES[index]));
                 *self
                     .topics
                     .entry(TOPIC_NAMES[index])
-                    .or_insert(present.map_or(0, |it| it.partitions.len())) += 1;
+                    .or_insert(present.map_or(0, |topic| topic.partitions.len())) += 1;
             }
             Step::DeleteTopic(index) if self.topics.remove(TOPIC_NAMES[index]).is_some() => {
                 world.ledger.deleted_topics.insert(TOPIC_NAMES[index].to_owned());
@@ -309,12 +313,12 @@ impl World {
     fn lose_volume(&mut self, node: usize, is_wiped: bool) {
         let is_redundant = self.kafka().is_some_and(|kafka| {
             kafka.live_voters().len() == kafka.voter_count().max(3)
-                && kafka.partitions().all(|(_, _, it)| it.isr.len() >= 3)
+                && kafka.partitions().all(|(_, _, partition)| partition.isr.len() >= 3)
         });
         let is_ready = self
             .store
             .get(&key(CLUSTERS, CLUSTER))
-            .is_some_and(|it| it.condition("Ready")["reason"] == "Ready");
+            .is_some_and(|cluster| cluster.condition("Ready")["reason"] == "Ready");
         let claim = self.store.get(&key(CLAIMS, &format!("data-0-{CLUSTER}-main-{node}")));
         let Some(claim) = claim.filter(|_| is_redundant && is_ready) else { return };
 
@@ -325,7 +329,7 @@ impl World {
         let id = i32::try_from(node).unwrap();
         for kafka in self.clusters.values_mut() {
             kafka.drop_from_isrs(id);
-            kafka.lost_epochs.extend(kafka.image.broker(id).map(|it| it.epoch));
+            kafka.lost_epochs.extend(kafka.image.broker(id).map(|broker| broker.epoch));
         }
 
         self.volumes.insert(volume.clone(), Volume::Empty);

@@ -42,7 +42,7 @@ impl Player {
         let mut world = self.harness.world.lock();
         let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
         let objects = world.objects_of(&EXPORTED_KINDS);
-        let plan = export::plan(&cluster, &objects, clock::now()).map_err(|it| it.to_string())?;
+        let plan = export::plan(&cluster, &objects, clock::now()).map_err(|error| error.to_string())?;
 
         let patch = json!({"metadata": {"annotations": {names::SECRETS_EXPORTED: plan.digest}}});
         world.store.patch(&cluster.key, Actor::User, &patch).unwrap();
@@ -52,7 +52,7 @@ impl Player {
     /// Like [`Self::lose_namespace_now`], once a running cluster has backed up its latest change.
     pub fn lose_namespace(&mut self) -> Verdict {
         self.harness.run_until(120, |world| {
-            let is_behind = world.kafka().is_some_and(|it| is_available(it) && !it.is_backed_up());
+            let is_behind = world.kafka().is_some_and(|kafka| is_available(kafka) && !kafka.is_backed_up());
             ensure(!is_behind, "the backup is behind")
         })?;
         self.lose_namespace_now()
@@ -87,9 +87,9 @@ impl Player {
         drop(world);
 
         self.harness.run_until(200, |world| {
-            let mut objects = world.store.all().filter(|it| it.key.namespace == NAMESPACE);
-            let left = objects.find(|it| it.is_terminating() || it.key.kind == PODS);
-            left.map_or(Ok(()), |it| Err(format!("{} is still there", it.key)))
+            let mut objects = world.store.all().filter(|object| object.key.namespace == NAMESPACE);
+            let left = objects.find(|object| object.is_terminating() || object.key.kind == PODS);
+            left.map_or(Ok(()), |object| Err(format!("{} is still there", object.key)))
         })
     }
 
@@ -102,13 +102,13 @@ impl Player {
     pub fn restore_with(&mut self, exported: &Exported, options: &RestoreOptions) -> Verdict {
         let mut world = self.harness.world.lock();
         let present = [world.objects_of(&EXPORTED_KINDS), world.objects_of(&[CLUSTERS, CLAIMS])].concat();
-        let plan = restore::plan(&exported.items, &present, options).map_err(|it| it.to_string())?;
+        let plan = restore::plan(&exported.items, &present, options).map_err(|error| error.to_string())?;
 
         for step in plan.steps {
             let written = match step {
                 RestoreStep::Create(object) => world.store.create(&key_of(&object), object, Actor::User),
                 RestoreStep::Replace(object) => {
-                    world.store.update(&key_of(&object), Actor::User, |it| *it = object)
+                    world.store.update(&key_of(&object), Actor::User, |stored| *stored = object)
                 }
             };
             world.accept_restored(&written.unwrap().key);
@@ -139,7 +139,7 @@ impl Player {
 
     fn want_restored_spec(&mut self) {
         let cluster = self.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER));
-        self.wanted.spec.restore = cluster.and_then(|it| it["spec"].get("restore").cloned());
+        self.wanted.spec.restore = cluster.and_then(|cluster| cluster["spec"].get("restore").cloned());
         self.wanted.spec.is_hibernated = false;
     }
 }
@@ -249,9 +249,9 @@ mod tests {
             ensure(credentials(player) == original, "clients need new credentials")?;
 
             let secrets = player.harness.world.lock().store.list(SECRETS, NAMESPACE);
-            let cas = secrets.iter().filter_map(|it| CertificateAuthority::read(&it.secret()));
-            let kept: Vec<_> = cas.map(|it| it.current.key).collect();
-            ensure(replaced.0.values().all(|it| kept.contains(it)), "the key of a replaced CA is lost")
+            let cas = secrets.iter().filter_map(|object| CertificateAuthority::read(&object.secret()));
+            let kept: Vec<_> = cas.map(|ca| ca.current.key).collect();
+            ensure(replaced.0.values().all(|key| kept.contains(key)), "the key of a replaced CA is lost")
         });
     }
 

@@ -38,7 +38,7 @@ pub struct Gateway {
 
 impl Gateway {
     fn serves(&self, host: &str) -> bool {
-        !self.is_rejecting && self.foreign_domain.is_none_or(|it| !host.ends_with(it))
+        !self.is_rejecting && self.foreign_domain.is_none_or(|domain| !host.ends_with(domain))
     }
 
     /// The route's `status.parents`. No controller reports for a Gateway that does not exist.
@@ -52,10 +52,10 @@ impl Gateway {
 
         let exists = |name: &str| name == GATEWAY || self.successor == Some(name);
         let all = items(&route["spec"]["parentRefs"]);
-        let is_attached = all.iter().any(|it| exists(text(&it["name"])));
+        let is_attached = all.iter().any(|parent| exists(text(&parent["name"])));
         let is_reported = |name: &str| exists(name) || (is_attached && self.falsely_reported == Some(name));
-        let parents = all.iter().filter(|it| is_reported(text(&it["name"])));
-        parents.map(|it| json!({"parentRef": it, "conditions": conditions})).collect()
+        let parents = all.iter().filter(|parent| is_reported(text(&parent["name"])));
+        parents.map(|parent| json!({"parentRef": parent, "conditions": conditions})).collect()
     }
 }
 
@@ -65,7 +65,7 @@ fn has_reports(route: &Object, reports: &[Value]) -> bool {
     let is_same = |(a, b): (&Value, &Value)| {
         ["status", "observedGeneration"]
             .into_iter()
-            .all(|it| a["conditions"][0][it] == b["conditions"][0][it])
+            .all(|field| a["conditions"][0][field] == b["conditions"][0][field])
     };
     present.len() == reports.len() && present.iter().zip(reports).all(is_same)
 }
@@ -76,14 +76,14 @@ impl World {
         let in_dns = self.gateway.successor.unwrap_or(GATEWAY);
 
         let mut forwarded = BTreeSet::new();
-        for route in routes.iter().filter(|it| !self.gateway.delayed.contains(&it.key.name)) {
+        for route in routes.iter().filter(|route| !self.gateway.delayed.contains(&route.key.name)) {
             let hosts: Vec<_> = items(&route["spec"]["hostnames"])
                 .iter()
                 .map(text)
-                .filter(|it| self.gateway.serves(it))
+                .filter(|host| self.gateway.serves(host))
                 .collect();
             let reports = self.gateway.reports(route, !hosts.is_empty());
-            if reports.iter().any(|it| it["parentRef"]["name"] == in_dns) {
+            if reports.iter().any(|report| report["parentRef"]["name"] == in_dns) {
                 forwarded.extend(hosts.into_iter().map(str::to_owned));
             }
 
@@ -105,8 +105,8 @@ impl World {
     fn unreachable_broker(&self) -> Option<i32> {
         let kafka = self.kafka()?;
         kafka.serving().find(|id| {
-            let endpoint = kafka.image.broker(*id).and_then(|it| it.endpoint(LISTENER));
-            endpoint.is_none_or(|it| !self.gateway.forwarded.contains(&*it.host))
+            let endpoint = kafka.image.broker(*id).and_then(|broker| broker.endpoint(LISTENER));
+            endpoint.is_none_or(|endpoint| !self.gateway.forwarded.contains(&*endpoint.host))
         })
     }
 }
@@ -204,7 +204,7 @@ fn a_scale_up_that_waits_for_a_route_can_be_reverted() {
 #[test]
 fn a_missing_crd_and_rejected_routes_are_reported_and_block_nothing_else() {
     simulate(
-        |it| (it.is_crd_missing, it.is_rejecting) = (true, true),
+        |gateway| (gateway.is_crd_missing, gateway.is_rejecting) = (true, true),
         |player| {
             player.await_condition("ListenersReady", "GatewayApiMissing", "Gateway API 1.5")?;
 
@@ -264,7 +264,7 @@ fn new_host_names_replace_the_old_ones_without_a_gap_and_a_removed_listener_lose
 #[test]
 fn all_host_names_stay_until_the_gateway_serves_the_new_ones() {
     simulate(
-        |it| it.foreign_domain = Some("example.net"),
+        |gateway| gateway.foreign_domain = Some("example.net"),
         |player| {
             player.connect_clients()?;
             player.wanted.spec.gateway_domain = Some("example.net");
@@ -293,7 +293,12 @@ fn a_broker_that_waits_for_its_route_blocks_no_rolling_restart() {
             player.await_condition("Ready", "RoutePending", "demo-main-3-edge")?;
 
             let uids = |world: &World| -> BTreeSet<_> {
-                world.store.list(PODS, NAMESPACE).iter().map(|it| it["metadata"]["uid"].to_string()).collect()
+                world
+                    .store
+                    .list(PODS, NAMESPACE)
+                    .iter()
+                    .map(|pod| pod["metadata"]["uid"].to_string())
+                    .collect()
             };
             let before = uids(&player.harness.world.lock());
             player.take(Step::EditStatic)?;

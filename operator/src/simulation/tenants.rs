@@ -50,7 +50,7 @@ pub fn team_topics(world: &World, team: &str) -> usize {
 }
 
 pub fn acls_on(world: &World, name: &str) -> usize {
-    world.kafka().unwrap().image.security.acls.values().filter(|it| *it.resource_name == *name).count()
+    world.kafka().unwrap().image.security.acls.values().filter(|acl| *acl.resource_name == *name).count()
 }
 
 impl Player {
@@ -60,7 +60,7 @@ impl Player {
             spec["clusterNamespace"] = json!(NAMESPACE);
         }
         let store = &mut self.harness.world.lock().store;
-        if store.update(key, Actor::User, |it| it["spec"] = spec.clone()).is_err() {
+        if store.update(key, Actor::User, |stored| stored["spec"] = spec.clone()).is_err() {
             store.create(key, manifests::resource(kind, &spec), Actor::User).unwrap();
         }
     }
@@ -109,25 +109,32 @@ impl Player {
 
         self.harness.run_until(200, |world| {
             let kafka = world.kafka().unwrap();
-            ensure(APPS.iter().all(|it| has_access(kafka, &format!("{team}.{it}"))), "a user has no access")?;
+            ensure(
+                APPS.iter().all(|app| has_access(kafka, &format!("{team}.{app}"))),
+                "a user has no access",
+            )?;
             let certificate =
                 secret_text(world, &of_team(SECRETS, team, APPS[1]), "user.crt").ok_or("no Secret")?;
-            ensure(kafka.nodes.values().all(|it| it.accepts(&certificate)), "the certificate is rejected")
+            ensure(kafka.nodes.values().all(|node| node.accepts(&certificate)), "the certificate is rejected")
         })
     }
 
     /// Lets the invariants accept that the team's passwords go, and returns its certificate.
     pub fn expect_revocation(&self, team: &str) -> Option<String> {
         let mut world = self.harness.world.lock();
-        world.ledger.revoked_tenant_users.extend(APPS.map(|it| format!("{team}.{it}")));
+        world.ledger.revoked_tenant_users.extend(APPS.map(|app| format!("{team}.{app}")));
         secret_text(&world, &of_team(SECRETS, team, APPS[1]), "user.crt")
     }
 
     pub fn await_revoked(&mut self, team: &str, certificate: Option<&str>) -> Verdict {
         self.harness.run_until(300, |world| {
             let kafka = world.kafka().unwrap();
-            ensure(!APPS.iter().any(|it| has_access(kafka, &format!("{team}.{it}"))), "a user keeps access")?;
-            let is_accepted = certificate.is_some_and(|it| kafka.nodes.values().any(|node| node.accepts(it)));
+            ensure(
+                !APPS.iter().any(|app| has_access(kafka, &format!("{team}.{app}"))),
+                "a user keeps access",
+            )?;
+            let is_accepted =
+                certificate.is_some_and(|pem| kafka.nodes.values().any(|node| node.accepts(pem)));
             ensure(!is_accepted, "the certificate is still accepted")
         })
     }
@@ -202,7 +209,8 @@ fn deleting_all_topics_of_one_namespace_needs_confirmation() {
         TOPIC_NAMES.iter().for_each(|name| player.remove(&key(TOPICS, name)));
         player.await_topics("red", 3)?;
         let world = player.harness.world.lock();
-        let held = |name| world.trace.iter().any(|it| it.contains("TopicDeletionHeld") && it.contains(name));
+        let held =
+            |name| world.trace.iter().any(|line| line.contains("TopicDeletionHeld") && line.contains(name));
         ensure(held("red.a") && held("orders"), "a deletion was not reported")
     });
 }
@@ -239,7 +247,9 @@ fn without_the_tenant_crd_a_user_that_is_removed_without_its_finalizer_is_revoke
         drop(world);
 
         player.remove(&user);
-        player.harness.run_until(200, |it| ensure(!has_access(it.kafka().unwrap(), "ada"), "it keeps access"))
+        player
+            .harness
+            .run_until(200, |world| ensure(!has_access(world.kafka().unwrap(), "ada"), "it keeps access"))
     });
 }
 
@@ -250,8 +260,8 @@ fn resources_without_a_grant_change_nothing_even_when_they_are_deleted() {
         let foreign = [("green", "ada"), ("red", "ada"), ("red", "blue.app")]
             .map(|(at, name)| Key::new(USERS, at, name));
         let topics = [("green", "orders"), ("red", "blue.a")].map(|(at, name)| Key::new(TOPICS, at, name));
-        foreign.iter().for_each(|it| player.put(it, "KafkaUser", user("scram-sha-512", &json!([]))));
-        topics.iter().for_each(|it| player.put(it, "KafkaTopic", json!({"partitions": 9})));
+        foreign.iter().for_each(|key| player.put(key, "KafkaUser", user("scram-sha-512", &json!([]))));
+        topics.iter().for_each(|key| player.put(key, "KafkaTopic", json!({"partitions": 9})));
 
         for key in foreign.iter().chain(&topics) {
             player.await_reason_of(key, "NotPermitted")?;
@@ -263,7 +273,7 @@ fn resources_without_a_grant_change_nothing_even_when_they_are_deleted() {
 
         player.await_topics("blue", 3)?;
         ensure(
-            foreign.iter().all(|it| player.harness.world.lock().store.get(it).is_none()),
+            foreign.iter().all(|key| player.harness.world.lock().store.get(key).is_none()),
             "a user is stuck",
         )?;
         player.await_ready("blue")?;
@@ -354,7 +364,7 @@ fn random_round(player: &mut Player, rng: &mut Rng) -> Verdict {
     player.harness.world.lock().faults.crash_after_writes = None;
     player.harness.run_until(200, |world| {
         let users = world.store.list(USERS, team);
-        ensure(users.iter().all(|it| !it.is_terminating()), "a user is stuck")
+        ensure(users.iter().all(|user| !user.is_terminating()), "a user is stuck")
     })?;
 
     player.grant(team, &json!({}));
@@ -367,7 +377,7 @@ fn random_round(player: &mut Player, rng: &mut Rng) -> Verdict {
 #[test]
 fn random_revocations_under_faults_lose_no_topic_and_spare_the_other_team() {
     let count = seeds::asked("OTTLA_OPERATOR_SEEDS").unwrap_or(super::HISTORIES) / 10;
-    for seed in seeds::asked("OTTLA_OPERATOR_SEED").map_or(0..count, |it| it..it + 1) {
+    for seed in seeds::asked("OTTLA_OPERATOR_SEED").map_or(0..count, |seed| seed..seed + 1) {
         simulate(seed, |player| {
             let rng = &mut Rng::new(seed);
             (0..3).try_for_each(|_| random_round(player, rng))?;
@@ -416,7 +426,7 @@ fn a_certificate_is_revoked_although_a_user_with_the_same_name_follows_unseen() 
 
         player.harness.run_until(300, |world| {
             ensure(
-                !world.kafka().unwrap().nodes.values().any(|it| it.accepts(&certificate)),
+                !world.kafka().unwrap().nodes.values().any(|node| node.accepts(&certificate)),
                 "it is accepted",
             )
         })?;

@@ -22,7 +22,7 @@ const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
 fn put_writer(player: &mut Player, resource: &Key, type_: &str, topics: &[&str]) -> Verdict {
-    let acls: Vec<_> = topics.iter().map(|it| acl("literal", it, "Write")).collect();
+    let acls: Vec<_> = topics.iter().map(|topic| acl("literal", topic, "Write")).collect();
     player.put(resource, "KafkaUser", user(type_, &json!(acls)));
     player.await_reason_of(resource, "Ready")
 }
@@ -60,7 +60,7 @@ fn certificate(player: &Player, name: &str) -> String {
 
 fn await_rejected(player: &mut Player, certificate: &str) -> Verdict {
     player.harness.run_until(300, |world| {
-        ensure(!world.kafka().unwrap().nodes.values().any(|it| it.accepts(certificate)), "it is accepted")
+        ensure(!world.kafka().unwrap().nodes.values().any(|node| node.accepts(certificate)), "it is accepted")
     })
 }
 
@@ -113,7 +113,7 @@ fn users_that_are_deleted_during_an_outage_lose_their_passwords_and_certificates
         restore(player, &items)?;
 
         names.iter().try_for_each(|name| await_access(player, &format!("red.{name}"), false))?;
-        certificates.iter().try_for_each(|it| await_rejected(player, it))
+        certificates.iter().try_for_each(|certificate| await_rejected(player, certificate))
     });
 }
 
@@ -264,7 +264,7 @@ fn delegation_tokens_end_with_the_grant() {
         player.remove(&key(TENANTS, "red"));
         player.harness.run_until(300, |world| {
             let tokens = &world.kafka().unwrap().image.security.tokens;
-            ensure(tokens.values().map(|it| &*it.owner).eq(["User:blue.app"]), "wrong tokens")
+            ensure(tokens.values().map(|token| &*token.owner).eq(["User:blue.app"]), "wrong tokens")
         })
     });
 }
@@ -275,7 +275,7 @@ fn deleting_an_acl_outside_the_prefix_is_reported() {
         by_hand(player, write_acl("red.app", ALLOW, "outside"));
         player.harness.run_until(200, |world| {
             ensure(acls_on(world, "outside") == 0, "the ACL stays")?;
-            ensure(world.trace.iter().any(|it| it.contains("AclRemoved")), "there is no event")
+            ensure(world.trace.iter().any(|line| line.contains("AclRemoved")), "there is no event")
         })
     });
 }
@@ -330,7 +330,7 @@ fn deleting_a_duplicate_from_an_empty_cluster_leaves_the_owners_certificate() {
         delete(player, &copy)?;
         player.harness.run_for(150)?;
         let world = player.harness.world.lock();
-        ensure(world.kafka().unwrap().nodes.values().all(|it| it.accepts(&issued)), "it is revoked")
+        ensure(world.kafka().unwrap().nodes.values().all(|node| node.accepts(&issued)), "it is revoked")
     });
 }
 
@@ -405,6 +405,6 @@ fn a_noted_deletion_applies_to_each_restore_of_the_old_data_but_not_to_a_later_u
         player.harness.run_for(150)?;
 
         let world = player.harness.world.lock();
-        ensure(world.kafka().unwrap().nodes.values().all(|it| it.accepts(&issued)), "it is revoked")
+        ensure(world.kafka().unwrap().nodes.values().all(|node| node.accepts(&issued)), "it is revoked")
     });
 }

@@ -125,12 +125,12 @@ impl World {
     }
 
     /// Called after each write of the operator, to Kubernetes or to Kafka. Each is a crash point.
-    pub fn operator_wrote(&mut self, what: String) {
-        self.log(format!("operator: {what}"));
-        if self.faults.crashed_after.as_mut().is_some_and(|it| it.insert(what.clone())) {
+    pub fn operator_wrote(&mut self, description: String) {
+        self.log(format!("operator: {description}"));
+        if self.faults.crashed_after.as_mut().is_some_and(|seen| seen.insert(description.clone())) {
             self.faults.crash_after_writes = Some(0);
         }
-        self.last_write = (self.now, what);
+        self.last_write = (self.now, description);
         self.check_changes();
 
         self.faults.crash_after_writes = match self.faults.crash_after_writes {
@@ -139,7 +139,7 @@ impl World {
                 self.faults.is_operator_down = true;
                 None
             }
-            left => left.map(|it| it - 1),
+            left => left.map(|count| count - 1),
         };
     }
 }

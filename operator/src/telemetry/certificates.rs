@@ -102,7 +102,7 @@ mod tests {
             expiries.set_users("shop", "demo", users);
             let mut text = String::new();
             encode(&mut text, &registry).unwrap();
-            text.lines().find(|it| it.starts_with("user_certificate_expiry")).map(str::to_owned)
+            text.lines().find(|line| line.starts_with("user_certificate_expiry")).map(str::to_owned)
         };
 
         let line = series([(("user", "ada".into()), 7), (("user", "bob".into()), 9)].into()).unwrap();

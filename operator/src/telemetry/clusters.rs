@@ -60,7 +60,7 @@ struct ListenerLabels {
 
 impl Collector for KafkaClusters {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let all: Vec<_> = self.all().iter().map(|it| read(it)).collect();
+        let all: Vec<_> = self.all().iter().map(|cluster| read(cluster)).collect();
         let conditions = all.iter().flat_map(|(of, status)| conditions(of, status.as_ref()));
         gauges(&mut encoder, "condition", "1 if this condition of the KafkaCluster is True", conditions)?;
 
@@ -106,27 +106,36 @@ pub(super) fn gauges<L: EncodeLabelSet>(
 
 /// The cluster's labels and status. The status is `None` if this release cannot parse the cluster.
 fn read(cluster: &Guarded) -> (ClusterLabels, Option<KafkaClusterStatus>) {
-    let of =
+    let labels =
         ClusterLabels { namespace: cluster.namespace().unwrap_or_default(), cluster: cluster.name_any() };
-    (of, cluster.0.as_ref().ok().map(|it| it.status.clone().unwrap_or_default()))
+    (labels, cluster.0.as_ref().ok().map(|parsed| parsed.status.clone().unwrap_or_default()))
 }
 
-fn conditions(of: &ClusterLabels, status: Option<&KafkaClusterStatus>) -> Vec<(ConditionLabels, i64)> {
-    let one = |condition: &str, holds| {
-        (ConditionLabels { of: of.clone(), condition: condition.to_owned() }, i64::from(holds))
+fn conditions(cluster: &ClusterLabels, status: Option<&KafkaClusterStatus>) -> Vec<(ConditionLabels, i64)> {
+    let sample = |condition: &str, is_true| {
+        (ConditionLabels { of: cluster.clone(), condition: condition.to_owned() }, i64::from(is_true))
     };
     match status {
-        None => vec![one("Degraded", true)],
-        Some(status) => status.conditions.iter().map(|it| one(&it.type_, it.status == "True")).collect(),
+        None => vec![sample("Degraded", true)],
+        Some(status) => status
+            .conditions
+            .iter()
+            .map(|condition| sample(&condition.type_, condition.status == "True"))
+            .collect(),
     }
 }
 
-fn open(of: &ClusterLabels, status: Option<&KafkaClusterStatus>) -> Vec<(ListenerLabels, i64)> {
-    let one = |(name, stage): (&String, &Stage)| {
+fn open(cluster: &ClusterLabels, status: Option<&KafkaClusterStatus>) -> Vec<(ListenerLabels, i64)> {
+    let sample = |(name, stage): (&String, &Stage)| {
         let listener = name.strip_suffix(".authentication")?.to_owned();
-        Some((ListenerLabels { of: of.clone(), listener }, i64::from(*stage != Stage::Enforced)))
+        Some((ListenerLabels { of: cluster.clone(), listener }, i64::from(*stage != Stage::Enforced)))
     };
-    status.iter().flat_map(|it| &it.security).flat_map(|it| &it.protections).filter_map(one).collect()
+    status
+        .iter()
+        .flat_map(|status| &status.security)
+        .flat_map(|security| &security.protections)
+        .filter_map(sample)
+        .collect()
 }
 
 fn due(status: Option<&KafkaClusterStatus>) -> i64 {
@@ -134,11 +143,11 @@ fn due(status: Option<&KafkaClusterStatus>) -> i64 {
     plan.map_or(0, |plan| super::gauged(plan.nodes.len()))
 }
 
-fn rollout(of: &ClusterLabels, status: Option<&KafkaClusterStatus>) -> [(RolloutLabels, i64); 3] {
-    let present = status.and_then(|status| status.rollout.as_ref()).map(|rollout| rollout.state);
+fn rollout(cluster: &ClusterLabels, status: Option<&KafkaClusterStatus>) -> [(RolloutLabels, i64); 3] {
+    let current = status.and_then(|status| status.rollout.as_ref()).map(|rollout| rollout.state);
     [RolloutState::Restarting, RolloutState::Waiting, RolloutState::Held].map(|state| {
-        let labels = RolloutLabels { of: of.clone(), state: format!("{state:?}") };
-        (labels, i64::from(present == Some(state)))
+        let labels = RolloutLabels { of: cluster.clone(), state: format!("{state:?}") };
+        (labels, i64::from(current == Some(state)))
     })
 }
 
@@ -154,7 +163,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_cluster_says_how_it_is_and_what_is_yet_to_restart() {
+    fn exports_conditions_and_pending_restarts() {
         let (reader, mut writer) = store();
         let mut cluster = cluster(|_| {});
         cluster.status = serde_json::from_value(json!({
@@ -179,7 +188,7 @@ mod tests {
         clusters.are_in(vec![reader]);
         let mut text = String::new();
         encode(&mut text, &registry).unwrap();
-        let of = r#"namespace="shop",cluster="demo",ottla_cluster="demo""#;
+        let common = r#"namespace="shop",cluster="demo",ottla_cluster="demo""#;
         for (name, label, value) in [
             ("condition", r#",condition="Ready""#, 1),
             ("condition", r#",condition="Degraded""#, 0),
@@ -189,7 +198,7 @@ mod tests {
             ("rollout", r#",state="Waiting""#, 1),
             ("rollout", r#",state="Held""#, 0),
         ] {
-            let line = format!("ottla_operator_{name}{{{of}{label}}} {value}\n");
+            let line = format!("ottla_operator_{name}{{{common}{label}}} {value}\n");
             assert!(text.contains(&line), "{line} in {text}");
         }
 

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_s_words_are_understood() {
+    fn parses_proc_and_cgroup_files() {
         assert_eq!(used("VmRSS:\t  9000 kB\nRssAnon:\t    2048 kB\n"), 2 << 20);
         assert_eq!(limited("134217728\n"), Some(128 << 20));
         assert_eq!((limited("max\n"), limited("9223372036854771712\n")), (None, None));
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_short_before_the_limit_is_reached() {
+    fn is_near_the_limit_above_80_percent() {
         let usage = |used, limit| Usage { used, limit }.is_short();
         assert!(usage(81, Some(100)) && !usage(80, Some(100)) && !usage(1 << 40, None));
     }

@@ -134,22 +134,22 @@ impl Following {
 
     /// Records that the image at `offset` is up to date. `counts` has the numbers of all and of
     /// under-replicated partitions, and is only given if more than the offset has changed.
-    pub fn confirmed(&self, of: &ClusterLabels, offset: i64, counted: Option<(usize, usize)>) {
+    pub fn confirmed(&self, labels: &ClusterLabels, offset: i64, counts: Option<(usize, usize)>) {
         let now = crate::clock::now().as_duration();
-        self.confirmed.get_or_create(of).set(now.as_secs_f64());
-        self.offset.get_or_create(of).set(offset);
-        if let Some((partitions, out_of_sync)) = counted {
-            self.partitions.get_or_create(of).set(gauged(partitions));
-            self.out_of_sync.get_or_create(of).set(gauged(out_of_sync));
+        self.confirmed.get_or_create(labels).set(now.as_secs_f64());
+        self.offset.get_or_create(labels).set(offset);
+        if let Some((partitions, out_of_sync)) = counts {
+            self.partitions.get_or_create(labels).set(gauged(partitions));
+            self.out_of_sync.get_or_create(labels).set(gauged(out_of_sync));
         }
     }
 
     /// Removes the series of a cluster.
-    pub fn forget(&self, of: &ClusterLabels) {
-        self.confirmed.remove(of);
-        self.offset.remove(of);
-        self.partitions.remove(of);
-        self.out_of_sync.remove(of);
+    pub fn forget(&self, labels: &ClusterLabels) {
+        self.confirmed.remove(labels);
+        self.offset.remove(labels);
+        self.partitions.remove(labels);
+        self.out_of_sync.remove(labels);
     }
 }
 
@@ -229,9 +229,9 @@ impl Metrics {
     }
 
     /// Counts a reconcile.
-    pub fn reconciled(&self, kind: &'static str, result: &'static str, took: Duration) {
+    pub fn reconciled(&self, kind: &'static str, result: &'static str, duration: Duration) {
         self.reconciles.get_or_create(&Reconcile { kind, result }).inc();
-        self.durations.observe(took.as_secs_f64());
+        self.durations.observe(duration.as_secs_f64());
     }
 
     /// Counts a request to a broker.
@@ -255,8 +255,8 @@ impl Metrics {
     }
 
     /// Counts a response to a shutdown permit request.
-    pub fn asked_to_stop(&self, may: bool) {
-        let answer = if may { "granted" } else { "refused" };
+    pub fn asked_to_stop(&self, is_granted: bool) {
+        let answer = if is_granted { "granted" } else { "refused" };
         self.permits.get_or_create(&Permit { answer }).inc();
     }
 }
@@ -281,7 +281,7 @@ pub struct Health {
 pub async fn serve(
     address: SocketAddr,
     health: Health,
-    others: Router,
+    extra_routes: Router,
     stop: CancellationToken,
 ) -> std::io::Result<()> {
     let routes = Router::new()
@@ -289,7 +289,7 @@ pub async fn serve(
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
         .with_state(health)
-        .merge(others);
+        .merge(extra_routes);
 
     let listener = match TcpListener::bind(address).await {
         // Fall back to IPv4 if the kernel has no IPv6.

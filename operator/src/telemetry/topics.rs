@@ -32,19 +32,19 @@ impl KafkaTopics {
     }
 
     /// Sets a cluster's total and pending topic counts after a reconciliation.
-    pub fn counted(&self, key: &ClusterKey, all: usize, pending: usize) {
-        let of = ClusterLabels { namespace: key.namespace.clone(), cluster: key.name.clone() };
-        if all == 0 {
-            self.all.remove(&of);
-            self.pending.remove(&of);
+    pub fn counted(&self, key: &ClusterKey, total: usize, pending: usize) {
+        let labels = ClusterLabels { namespace: key.namespace.clone(), cluster: key.name.clone() };
+        if total == 0 {
+            self.all.remove(&labels);
+            self.pending.remove(&labels);
         } else {
-            self.all.get_or_create(&of).set(gauged(all));
-            self.pending.get_or_create(&of).set(gauged(pending));
+            self.all.get_or_create(&labels).set(gauged(total));
+            self.pending.get_or_create(&labels).set(gauged(pending));
         }
     }
 
     /// Records whether topic reconciliation is suspended.
-    pub fn given_up(&self, are_given_up: bool) {
-        self.given_up.set(i64::from(are_given_up));
+    pub fn given_up(&self, is_suspended: bool) {
+        self.given_up.set(i64::from(is_suspended));
     }
 }

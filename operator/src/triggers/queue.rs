@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_earliest_request_counts() {
+    fn keeps_the_earliest_due_time() {
         let mut queue = Queue::default();
         queue.add(key("a"), at(60));
         queue.add(key("a"), at(1));
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_worked_on_waits_and_is_not_lost() {
+    fn defers_a_trigger_for_a_running_key() {
         let mut queue = Queue::default();
         queue.add(key("a"), at(0));
         assert_eq!(queue.start(at(0), 9), Some(key("a")));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_holds_and_the_longest_due_goes_first() {
+    fn respects_the_limit_and_starts_the_most_overdue_key_first() {
         let mut queue = Queue::default();
         queue.add(key("a"), at(2));
         queue.add(key("b"), at(1));

@@ -16,7 +16,10 @@ pub fn is_local(peer: SocketAddr) -> bool {
 /// Removes client addresses, user names, ACLs and the object store's location.
 pub fn redact(view: &mut ClusterView) {
     view.invalid.iter_mut().for_each(|error| HIDDEN.clone_into(error));
-    view.certificates.iter_mut().filter(|it| it.kind == "user").for_each(|it| it.name.clear());
+    view.certificates
+        .iter_mut()
+        .filter(|certificate| certificate.kind == "user")
+        .for_each(|certificate| certificate.name.clear());
 
     let Some(status) = &mut view.status else { return };
     if let Some(SecurityStatus { open_clients, proposed_acls, .. }) = &mut status.security {
@@ -28,5 +31,5 @@ pub fn redact(view: &mut ClusterView) {
     status.restore.iter_mut().for_each(|it| it.revoked.clear());
 
     let messages = status.conditions.iter_mut().map(|it| &mut it.message);
-    messages.filter(|it| !it.is_empty()).for_each(|it| HIDDEN.clone_into(it));
+    messages.filter(|message| !message.is_empty()).for_each(|message| HIDDEN.clone_into(message));
 }

@@ -104,7 +104,7 @@ fn views(context: &Context, peer: SocketAddr, is_selected: impl Fn(&ClusterKey) 
         is_selected(&key).then(|| ClusterView::new(key, cluster, context))
     };
 
-    let mut all: Vec<_> = context.metrics.clusters.all().iter().filter_map(|it| view(it)).collect();
+    let mut all: Vec<_> = context.metrics.clusters.all().iter().filter_map(|cluster| view(cluster)).collect();
     if !access::is_local(peer) {
         all.iter_mut().for_each(access::redact);
     }

@@ -107,7 +107,7 @@ fn upgrading(context: &Context) -> Value {
     status["plan"] = json!({"id": "1", "nodes": [{"node": 0, "changes": changes}]});
     status["rollout"] = json!({"state": "Restarting", "node": 1});
 
-    context.clusters.update_reading(&key, |it| it.nodes.get_mut(&2).unwrap().image = Some(new));
+    context.clusters.update_reading(&key, |reading| reading.nodes.get_mut(&2).unwrap().image = Some(new));
     context.clusters.update(&key, |state| state.rolls.began(2, "first", &changes, time(-60)));
     context.clusters.update(&key, |state| state.rolls.observe(|_| true, true, time(-48)));
     context.clusters.update(&key, |state| state.rolls.began(1, "second", &changes, time(-8)));
@@ -136,12 +136,12 @@ const COMBINED: [Pool; 1] = [("main", &[Role::Broker, Role::Controller], 3)];
 fn running(context: &Context, key: &ClusterKey, pools: &[Pool], outcome: &Outcome, stage: &str) -> Value {
     let ClusterKey { namespace, name } = key;
     let mut nodes = Vec::new();
-    for (id, (pool, roles, _)) in (0..).zip(pools.iter().flat_map(|it| std::iter::repeat_n(it, it.2))) {
+    for (id, (pool, roles, _)) in (0..).zip(pools.iter().flat_map(|pool| std::iter::repeat_n(pool, pool.2))) {
         let node = format!("{name}-{pool}-{id}");
         let rack = format!("zone-{}", id % 3);
         nodes.push(json!({"id": id, "name": node, "pool": pool, "ready": true, "rack": rack}));
         let deployed = DeployedNode { image: Some(IMAGE.to_owned()), roles: roles.to_vec() };
-        context.clusters.update_reading(key, |it| it.nodes.insert(id, deployed));
+        context.clusters.update_reading(key, |reading| reading.nodes.insert(id, deployed));
     }
 
     let days = [("cluster-ca", 3400), ("clients-ca", 3400), ("operator", 71), ("node", 64)];
@@ -216,10 +216,10 @@ fn add_traffic(
     let lag = Lag { name: group.to_owned(), members: 2, lag: 700, topic: Some(key.name.clone()) };
     let disk = Disk { volume: 0, total: 100 << 30, usable: 62 << 30, is_full: false };
 
-    context.clusters.update_reading(key, |it| {
-        it.rates = rates.collect();
-        it.lags = Some((Instant::now(), Lags { count: 1, named: vec![lag], is_partial: false }));
-        it.disks = brokers.map(|id| (id, vec![disk.clone()])).collect();
+    context.clusters.update_reading(key, |reading| {
+        reading.rates = rates.collect();
+        reading.lags = Some((Instant::now(), Lags { count: 1, named: vec![lag], is_partial: false }));
+        reading.disks = brokers.map(|id| (id, vec![disk.clone()])).collect();
     });
 }
 

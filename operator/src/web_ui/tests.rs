@@ -61,16 +61,16 @@ async fn other_pods_see_no_client_addresses_user_names_or_acls() {
     for peer in REMOTE {
         for body in all_data(&samples(), peer, false).await {
             assert!(body.contains("PodFailing") && body.contains("unreadable"), "{body}");
-            assert!(!PRIVATE.iter().any(|it| body.contains(it)), "{peer}: {body}");
+            assert!(!PRIVATE.iter().any(|text| body.contains(text)), "{peer}: {body}");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_forwarded_port_shows_everything() {
-    for (peer, local_only) in LOCAL.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+    for (peer, local_only) in LOCAL.into_iter().flat_map(|peer| [(peer, false), (peer, true)]) {
         for body in all_data(&samples(), peer, local_only).await {
-            assert!(PRIVATE.iter().all(|it| body.contains(it)), "{peer}: {body}");
+            assert!(PRIVATE.iter().all(|text| body.contains(text)), "{peer}: {body}");
         }
     }
 }
@@ -79,7 +79,7 @@ async fn a_forwarded_port_shows_everything() {
 async fn local_only_rejects_other_pods_on_every_route() {
     let context = samples();
     let released = ["/", "/page.js", "/draw.js", "/clusters"];
-    for path in released.into_iter().chain(FILES.map(|it| it.0)).chain(["/overview", DEGRADED]) {
+    for path in released.into_iter().chain(FILES.map(|file| file.0)).chain(["/overview", DEGRADED]) {
         assert_eq!(fetch(&context, path, REMOTE[0], false).await.0, StatusCode::OK);
         assert_eq!(fetch(&context, path, REMOTE[0], true).await.0, StatusCode::FORBIDDEN);
     }
@@ -90,7 +90,7 @@ async fn every_script_of_the_page_is_served() {
     let context = samples();
     let (_, page) = fetch(&context, "/", LOCAL[0], false).await;
     let scripts: Vec<_> =
-        page.split("<script src=\"").skip(1).filter_map(|it| it.split('"').next()).collect();
+        page.split("<script src=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     assert_eq!(scripts.len(), FILES.len() - 1);
 
     for script in scripts {
@@ -151,8 +151,8 @@ async fn only_routes_that_show_consumer_lag_start_its_collection() {
 async fn the_browser_tests_have_the_current_responses() {
     let context = samples();
     let mut requests = vec![("remote", DEGRADED.to_owned()), ("local", "/overview".to_owned())];
-    for it in fetch_json(&context, "/overview", LOCAL[0]).await.as_array().unwrap() {
-        let [namespace, name] = ["namespace", "name"].map(|field| it[field].as_str().unwrap());
+    for cluster in fetch_json(&context, "/overview", LOCAL[0]).await.as_array().unwrap() {
+        let [namespace, name] = ["namespace", "name"].map(|field| cluster[field].as_str().unwrap());
         requests.push(("local", format!("/clusters/{namespace}/{name}")));
     }
 
@@ -168,6 +168,6 @@ async fn the_browser_tests_have_the_current_responses() {
     }
 
     let recorded = fs::read_to_string(RECORDING).unwrap();
-    let recorded: Vec<Value> = recorded.lines().map(|it| serde_json::from_str(it).unwrap()).collect();
+    let recorded: Vec<Value> = recorded.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(recorded == current, "{RECORDING} is out of date: rerun this test with OTTLA_UPDATE_FIXTURES=1");
 }

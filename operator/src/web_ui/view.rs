@@ -105,9 +105,10 @@ impl ClusterView {
     pub fn new(key: ClusterKey, cluster: &Guarded, context: &Context) -> Self {
         let resource = cluster.0.as_ref().ok();
         let image = context.metadata.image(&key);
-        let mut status = resource.and_then(|it| it.status.clone());
+        let mut status = resource.and_then(|parsed| parsed.status.clone());
         let reading = context.clusters.reading(&key, Reading::clone).unwrap_or_default();
-        if let Some((backup, health)) = status.as_mut().and_then(|it| it.backup.as_mut()).zip(reading.backup)
+        if let Some((backup, health)) =
+            status.as_mut().and_then(|status| status.backup.as_mut()).zip(reading.backup)
         {
             health.set_points(backup);
         }
@@ -122,10 +123,10 @@ impl ClusterView {
         Self {
             invalid: cluster.0.as_ref().err().map(|invalid| invalid.error.clone()),
             is_standby: context.writer.is_leading().is_err(),
-            nodes: resource.map(|it| nodes(it, reading.nodes)).unwrap_or_default(),
+            nodes: resource.map(|parsed| nodes(parsed, reading.nodes)).unwrap_or_default(),
             certificates: expiries.map(certificate).collect(),
-            active_controller: status.as_ref().and_then(|it| active_controller(&key, it, context)),
-            metadata_version: image.as_ref().and_then(|it| Some(it.metadata_version()?.to_string())),
+            active_controller: status.as_ref().and_then(|status| active_controller(&key, status, context)),
+            metadata_version: image.as_ref().and_then(|image| Some(image.metadata_version()?.to_string())),
             partitions: image.as_deref().map(partitions),
             single_replica_topics: image.as_deref().map(single_replica_topics),
             tiered_topics: image.as_deref().map(tiered_topics),
@@ -133,7 +134,7 @@ impl ClusterView {
             rates: reading.rates.into(),
             groups: reading.lags.filter(|(at, _)| at.elapsed() < MAX_LAG_AGE).map(|(_, lags)| lags),
             disks: reading.disks,
-            rolls: context.clusters.read(&key, |it| it.rolls.newest_first()).unwrap_or_default(),
+            rolls: context.clusters.read(&key, |state| state.rolls.newest_first()).unwrap_or_default(),
             now: clock::now().as_millisecond(),
             status,
             namespace: key.namespace,
@@ -161,24 +162,31 @@ impl ClusterView {
 /// The nodes of the status. One that has not been observed has the roles of its pool, and no image.
 fn nodes(cluster: &KafkaCluster, mut deployed: BTreeMap<i32, DeployedNode>) -> BTreeMap<i32, DeployedNode> {
     let from_spec = |pool: &str| {
-        let pool = cluster.spec.node_pools.iter().find(|it| it.name == pool)?;
+        let pool = cluster.spec.node_pools.iter().find(|spec| spec.name == pool)?;
         Some(DeployedNode { image: None, roles: pool.roles.clone() })
     };
-    let all = cluster.status.iter().flat_map(|it| &it.nodes);
-    all.filter_map(|it| Some((it.id, deployed.remove(&it.id).or_else(|| from_spec(&it.pool))?))).collect()
+    let all = cluster.status.iter().flat_map(|status| &status.nodes);
+    all.filter_map(|node| Some((node.id, deployed.remove(&node.id).or_else(|| from_spec(&node.pool))?)))
+        .collect()
 }
 
 fn active_controller(key: &ClusterKey, status: &KafkaClusterStatus, context: &Context) -> Option<i32> {
     let address = context.metadata.active_controller(key)?;
-    status.nodes.iter().find(|it| names::voter_address(&it.name, &key.namespace) == address).map(|it| it.id)
+    status
+        .nodes
+        .iter()
+        .find(|node| names::voter_address(&node.name, &key.namespace) == address)
+        .map(|node| node.id)
 }
 
 fn partitions(image: &MetadataImage) -> Partitions {
     let all = || {
         let topics = image.topics.iter();
-        topics.flat_map(|topic| topic.partitions.iter().map(move |(index, it)| (&**topic, *index, &**it)))
+        topics.flat_map(|topic| {
+            topic.partitions.iter().map(move |(index, partition)| (&**topic, *index, &**partition))
+        })
     };
-    let offline = || all().filter(|(_, _, it)| it.leader < 0);
+    let offline = || all().filter(|(_, _, partition)| partition.leader < 0);
     Partitions {
         count: image.topics.iter().map(|topic| topic.partitions.len()).sum(),
         lacking: metadata::lacking(image).count(),
@@ -200,8 +208,10 @@ fn partition((topic, index, partition): (&TopicImage, i32, &PartitionImage)) -> 
 }
 
 fn single_replica_topics(image: &MetadataImage) -> Listing<String> {
-    let single =
-        image.topics.iter().filter(|topic| topic.partitions.values().any(|it| it.replicas.len() == 1));
+    let single = image
+        .topics
+        .iter()
+        .filter(|topic| topic.partitions.values().any(|partition| partition.replicas.len() == 1));
     let mut names: Vec<&str> = single.map(|topic| &*topic.name).collect();
     names.sort_unstable();
     Listing { count: names.len(), named: names.into_iter().take(MAX_NAMED).map(str::to_owned).collect() }
@@ -213,7 +223,7 @@ fn tiered_topics(image: &MetadataImage) -> Listing<TieredTopic> {
         let shown = config.iter().filter(|(key, _)| key.contains("retention.") || key.starts_with("remote."));
         TieredTopic {
             name: name.to_owned(),
-            config: shown.map(|(key, it)| (key.to_string(), it.to_string())).collect(),
+            config: shown.map(|(key, value)| (key.to_string(), value.to_string())).collect(),
         }
     };
 

@@ -33,10 +33,10 @@ struct Record {
 
 impl Applied {
     /// Records that applying `desired` resulted in `stored`.
-    pub fn note<K: Resource + Serialize>(&self, wanted: &K, became: &K) {
-        let Some(uid) = became.uid() else { return };
+    pub fn note<K: Resource + Serialize>(&self, desired: &K, stored: &K) {
+        let Some(uid) = stored.uid() else { return };
         let record =
-            Record { sent: content(wanted), became: content(became), matched: None, seen: Instant::now() };
+            Record { sent: content(desired), became: content(stored), matched: None, seen: Instant::now() };
 
         let mut records = self.0.lock();
         records.retain(|_, record| record.seen.elapsed() < KEPT);
@@ -44,17 +44,17 @@ impl Applied {
     }
 
     /// Whether `desired` was the last object applied, and `live` has not changed since.
-    pub fn is_current<K: Resource + Serialize>(&self, wanted: &K, present: &K) -> bool {
-        let Some(uid) = present.uid() else { return false };
+    pub fn is_current<K: Resource + Serialize>(&self, desired: &K, live: &K) -> bool {
+        let Some(uid) = live.uid() else { return false };
         let mut hasher = DefaultHasher::new();
-        [wanted, present].map(|it| serde_json::to_vec(it).unwrap_or_default()).hash(&mut hasher);
+        [desired, live].map(|object| serde_json::to_vec(object).unwrap_or_default()).hash(&mut hasher);
         let hash = Some(hasher.finish());
 
         let mut records = self.0.lock();
-        let record = records
-            .get_mut(&uid)
-            .filter(|it| it.matched == hash || (it.sent == content(wanted) && it.became == content(present)));
-        record.map(|it| (it.matched, it.seen) = (hash, Instant::now())).is_some()
+        let record = records.get_mut(&uid).filter(|record| {
+            record.matched == hash || (record.sent == content(desired) && record.became == content(live))
+        });
+        record.map(|record| (record.matched, record.seen) = (hash, Instant::now())).is_some()
     }
 }
 
@@ -88,20 +88,20 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_known_until_somebody_wants_something_else_of_it() {
+    fn object_is_current_until_the_desired_or_live_state_changes() {
         let applied = Applied::default();
-        let wanted = service(json!({"name": "a"}), 1);
-        let there =
+        let desired = service(json!({"name": "a"}), 1);
+        let live =
             |version, port| service(json!({"name": "a", "uid": "u", "resourceVersion": version}), port);
-        assert!(!applied.is_current(&wanted, &there("1", 1)));
+        assert!(!applied.is_current(&desired, &live("1", 1)));
 
-        applied.note(&wanted, &there("1", 1));
-        assert!(applied.is_current(&wanted, &there("1", 1)));
-        assert!(applied.is_current(&wanted, &there("2", 1)), "its status has changed");
-        assert!(!applied.is_current(&wanted, &there("2", 2)), "by hand");
-        assert!(!applied.is_current(&service(json!({"name": "a"}), 2), &there("1", 1)), "by the spec");
+        applied.note(&desired, &live("1", 1));
+        assert!(applied.is_current(&desired, &live("1", 1)));
+        assert!(applied.is_current(&desired, &live("2", 1)), "its status has changed");
+        assert!(!applied.is_current(&desired, &live("2", 2)), "edited manually");
+        assert!(!applied.is_current(&service(json!({"name": "a"}), 2), &live("1", 1)), "spec changed");
 
         let successor = service(json!({"name": "a", "uid": "v"}), 1);
-        assert!(!applied.is_current(&wanted, &successor), "made anew");
+        assert!(!applied.is_current(&desired, &successor), "recreated");
     }
 }

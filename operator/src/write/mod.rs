@@ -117,8 +117,8 @@ impl WriteError {
     /// The message for users after writes have failed for `failing_for`. A rejection is reported immediately.
     /// Other errors, such as an admission webhook timeout, are reported only if they persist.
     pub fn told(&self, failing_for: Duration) -> Option<String> {
-        let lasts = failing_for >= TOLD_AFTER && !matches!(self, Self::NotLeader);
-        self.refusal().or_else(|| lasts.then(|| self.to_string()))
+        let persists = failing_for >= TOLD_AFTER && !matches!(self, Self::NotLeader);
+        self.refusal().or_else(|| persists.then(|| self.to_string()))
     }
 
     /// Whether the object has changed since it was read.
@@ -133,7 +133,7 @@ impl WriteError {
         let kube::Error::Api(status) = source.as_ref() else { return false };
         let mut causes = status.details.iter().flat_map(|details| &details.causes);
         matches!(status.code, 404 | 409)
-            || (status.code == 422 && causes.any(|it| it.field == "metadata.uid"))
+            || (status.code == 422 && causes.any(|cause| cause.field == "metadata.uid"))
     }
 
     /// The API server's HTTP code.
@@ -193,7 +193,7 @@ impl Writer {
         namespace: &str,
         objects: &[K],
         present: &[K],
-        sent: impl Fn(&K) -> Option<Value>,
+        body: impl Fn(&K) -> Option<Value>,
     ) -> Result<Vec<K>, WriteError>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
@@ -204,7 +204,7 @@ impl Writer {
     {
         let api: Api<K> = Api::namespaced(self.client.clone(), namespace);
         let present = |object: &K| present.iter().find(|p| p.name_any() == object.name_any());
-        let write = |object| self.apply_one(&api, object, present(object), sent(object));
+        let write = |object| self.apply_one(&api, object, present(object), body(object));
         let writes: Vec<_> = objects.iter().map(write).collect();
         stream::iter(writes).buffered(AT_ONCE).try_collect().await
     }
@@ -214,7 +214,7 @@ impl Writer {
         api: &Api<K>,
         object: &K,
         present: Option<&K>,
-        sent: Option<Value>,
+        body: Option<Value>,
     ) -> Result<K, WriteError>
     where
         K: Resource<DynamicType = ()> + Clone + Debug + Serialize + DeserializeOwned,
@@ -227,14 +227,14 @@ impl Writer {
         }
 
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
-        let became = match sent {
-            Some(sent) => {
-                self.write::<K, _>(&name, api.patch(&name, &parameters, &Patch::Apply(sent))).await?
+        let stored = match body {
+            Some(body) => {
+                self.write::<K, _>(&name, api.patch(&name, &parameters, &Patch::Apply(body))).await?
             }
             None => self.write::<K, _>(&name, api.patch(&name, &parameters, &Patch::Apply(object))).await?,
         };
-        self.applied.note(object, &became);
-        Ok(became)
+        self.applied.note(object, &stored);
+        Ok(stored)
     }
 
     /// Applies an object that must not replace an existing one, not even one of the same cluster.

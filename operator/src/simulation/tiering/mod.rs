@@ -87,7 +87,7 @@ impl WantedStore {
     pub fn apply(&self, world: &mut World) {
         let accepted = format!("{KEY_START}{}", self.key);
         let given = certificates::bytes(if self.has(Mistake::WrongKey) { "wrong" } else { &accepted });
-        world.clusters.values_mut().for_each(|it| it.object_store.key.clone_from(&accepted));
+        world.clusters.values_mut().for_each(|kafka| kafka.object_store.key.clone_from(&accepted));
         let secret = json!({"apiVersion": "v1", "kind": "Secret",
             "data": {"access-key-id": certificates::bytes("id"), "secret-access-key": given}});
 
@@ -131,8 +131,8 @@ impl Player {
             StoreStep::ToggleOutage => store.is_down ^= true,
             StoreStep::ForeignClaim => store.foreign_claim = Some(42),
             StoreStep::ConfirmMove => {
-                let [from, to] = [0, 1].map(|it| format!("bucket-{}", wanted.bucket + it));
-                store.uploaded_to = store.uploaded_to.as_ref().map(|it| it.replace(&from, &to));
+                let [from, to] = [0, 1].map(|offset| format!("bucket-{}", wanted.bucket + offset));
+                store.uploaded_to = store.uploaded_to.as_ref().map(|location| location.replace(&from, &to));
                 (wanted.bucket, wanted.mistake) = (wanted.bucket + 1, None);
                 annotate_as_advised(&mut world, "Degraded", names::STORE_CHANGE);
             }
@@ -145,13 +145,17 @@ impl Player {
     }
 
     pub fn repair_store(&mut self) {
-        self.wanted.store.iter_mut().for_each(|it| it.mistake = None);
-        self.harness.world.lock().clusters.values_mut().for_each(|it| it.object_store.is_down = false);
+        self.wanted.store.iter_mut().for_each(|store| store.mistake = None);
+        self.harness.world.lock().clusters.values_mut().for_each(|kafka| kafka.object_store.is_down = false);
     }
 }
 
 fn condition(world: &World, type_: &str) -> Value {
-    world.store.get(&key(CLUSTERS, CLUSTER)).map(|it| it.condition(type_).clone()).unwrap_or_default()
+    world
+        .store
+        .get(&key(CLUSTERS, CLUSTER))
+        .map(|cluster| cluster.condition(type_).clone())
+        .unwrap_or_default()
 }
 
 fn annotate_as_advised(world: &mut World, type_: &str, annotation: &str) {
@@ -163,7 +167,7 @@ fn annotate_as_advised(world: &mut World, type_: &str, annotation: &str) {
 
 impl World {
     pub fn check_store_location(&mut self, node: &Node) {
-        let needed = self.kafka().and_then(|it| it.object_store.uploaded_to.clone());
+        let needed = self.kafka().and_then(|kafka| kafka.object_store.uploaded_to.clone());
         let found = node.store_location();
         if needed.is_some() && needed != found {
             self.violate(format!(
@@ -174,7 +178,8 @@ impl World {
     }
 
     pub fn check_store_key_is_hidden(&mut self, object: &Object) {
-        if self.kafka().is_some_and(|it| !it.object_store.key.is_empty()) && object.json().contains(KEY_START)
+        if self.kafka().is_some_and(|kafka| !kafka.object_store.key.is_empty())
+            && object.json().contains(KEY_START)
         {
             self.violate(format!("6: {} contains the store's key", object.key));
         }
@@ -183,10 +188,10 @@ impl World {
 
 impl Wanted {
     pub fn check_store(&self, world: &World, kafka: &Kafka) -> Verdict {
-        let found =
-            ["StoreReachable", "StoreFenced"].map(|it| text(&condition(world, it)["status"]).to_owned());
-        let Some(wanted) = self.store.as_ref().filter(|it| !it.is_disabled) else {
-            let is_off = kafka.nodes.values().all(|it| it.store_location().is_none());
+        let found = ["StoreReachable", "StoreFenced"]
+            .map(|type_| text(&condition(world, type_)["status"]).to_owned());
+        let Some(wanted) = self.store.as_ref().filter(|store| !store.is_disabled) else {
+            let is_off = kafka.nodes.values().all(|node| node.store_location().is_none());
             return ensure(is_off && found == ["", ""], "tiered storage is still on");
         };
 
@@ -222,8 +227,9 @@ fn generate(seed: u64) -> History {
     }
 
     // A re-created cluster that has not started yet rightly refuses to start without its store.
-    let re_creates =
-        |it: &Step| matches!(it, Step::Reapply | Step::ReapplyWithoutUser(_) | Step::RestoreWithoutTopic(_));
+    let re_creates = |step: &Step| {
+        matches!(step, Step::Reapply | Step::ReapplyWithoutUser(_) | Step::RestoreWithoutTopic(_))
+    };
     if !history.steps.iter().any(re_creates) && rng.one_in(2) {
         history.steps.push(Step::Store(StoreStep::Disable));
     }

@@ -184,9 +184,9 @@ impl Books {
                 }
 
                 let min = state.replicas.len().min(2);
-                if let Some(plan) = self.plan.as_ref().filter(|stop| stop.calm) {
+                if let Some(stop) = self.plan.as_ref().filter(|stop| stop.calm) {
                     ensure(state.isr.len() >= min, || {
-                        format!("{id:?} is under its minimum while only {} is away", plan.node)
+                        format!("{id:?} is below its min ISR while only {} is down", stop.node)
                     })?;
                 }
 
@@ -208,7 +208,7 @@ impl Books {
         for (id, history) in &mut self.parts {
             if !history.is_void && history.intact.is_empty() {
                 history.is_void = true;
-                self.counters.voids += 1;
+                self.counters.exempt_partitions += 1;
                 if &*id.0 == OFFSETS_TOPIC {
                     self.groups.clear();
                 }
@@ -345,13 +345,13 @@ impl Books {
         }
 
         let newest = self.truth.partition(&id.0, id.1).map(|state| (state.leader, state.leader_epoch));
-        let Some(part) = self.parts.get_mut(&id).filter(|history| !history.is_void) else { return Ok(()) };
+        let Some(history) = self.parts.get_mut(&id).filter(|history| !history.is_void) else { return Ok(()) };
         if partition.directory().is_offline() {
             return Ok(());
         }
 
         if leadership.here {
-            part.check_stable(partition).map_err(|reason| format!("{id:?}: leader {node} {reason}"))?;
+            history.check_stable(partition).map_err(|reason| format!("{id:?}: leader {node} {reason}"))?;
         }
         if self.cleans_markers && &*id.0 == ATOMIC {
             return Ok(());
@@ -359,28 +359,30 @@ impl Books {
 
         let start = partition.log_start_offset().0;
         let high_watermark = partition.high_watermark().0;
-        let max_start = if self.retains && &*id.0 != OFFSETS_TOPIC { part.end } else { part.deleted };
+        let max_start = if self.retains && &*id.0 != OFFSETS_TOPIC { history.end } else { history.deleted };
         // The share coordinator prunes its own log. The share group's checks cover the remaining records.
         ensure(start <= max_start || &*id.0 == SHARE_STATE_TOPIC, || {
-            format!("{id:?} on {node} begins at {start}, it may up to {max_start}")
+            format!("{id:?} on {node} begins at {start}, but may only begin at or before {max_start}")
         })?;
         if leadership.here {
-            part.deleted = part.deleted.max(start);
+            history.deleted = history.deleted.max(start);
         }
 
-        let from = part.compared.get(&node).copied().unwrap_or(0).min(high_watermark);
-        let from = from.max(start).max(part.deleted);
+        let from = history.compared.get(&node).copied().unwrap_or(0).min(high_watermark);
+        let from = from.max(start).max(history.deleted);
         let mut to = from;
         if from < high_watermark {
             let found = batches(partition, from, high_watermark);
-            to = part.compare(from, &found, true).map_err(|reason| format!("{id:?} on {node}: {reason}"))?;
+            to = history
+                .compare(from, &found, true)
+                .map_err(|reason| format!("{id:?} on {node}: {reason}"))?;
         }
-        part.compared.insert(node, to);
+        history.compared.insert(node, to);
 
         let leads = leadership.here && newest == Some((node, leadership.epoch));
-        if leads && part.led < leadership.epoch {
-            part.led = leadership.epoch;
-            part.check_leader(partition).map_err(|reason| format!("{id:?}: leader {node} {reason}"))?;
+        if leads && history.led < leadership.epoch {
+            history.led = leadership.epoch;
+            history.check_leader(partition).map_err(|reason| format!("{id:?}: leader {node} {reason}"))?;
         }
         Ok(())
     }

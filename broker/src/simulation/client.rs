@@ -311,7 +311,7 @@ impl World {
         self.trace.note(self.now, &[15, node.id.into()], || {
             format!("{name} is to lie in {}: {result:?}", path.display())
         });
-        self.books.counters.ended_moves += u64::from(matches!(result, Ok(true)));
+        self.books.counters.canceled_moves += u64::from(matches!(result, Ok(true)));
         self.touch(node_index)
     }
 

@@ -44,21 +44,19 @@ impl World {
 
     pub(super) fn hand_back(&mut self) -> Result<(), Violation> {
         let now = self.now;
-        self.client
-            .hand_back
-            .take_if(|(node_index, _)| *node_index <= now)
-            .map_or(Ok(()), |(_, id)| self.elect(id))
+        self.client.hand_back.take_if(|(due_at, _)| *due_at <= now).map_or(Ok(()), |(_, id)| self.elect(id))
     }
 
     fn elect(&mut self, leader: i32) -> Result<(), Violation> {
-        let Some(at) = self.active().filter(|node_index| self.nodes[*node_index].paused_until <= self.now)
+        let Some(node_index) =
+            self.active().filter(|node_index| self.nodes[*node_index].paused_until <= self.now)
         else {
             return Ok(());
         };
-        let Some(up) = &self.nodes[at].up else { return Ok(()) };
+        let Some(up) = &self.nodes[node_index].up else { return Ok(()) };
         self.trace.note(self.now, &[19, leader.into()], || format!("{leader} is to coordinate transactions"));
         let elected = elect_leader(up.controller.handle().clone(), TRANSACTIONS_TOPIC, leader);
-        self.ask_controller(at, Box::pin(futures::FutureExt::map(elected, |()| Outcome::Nothing)))
+        self.ask_controller(node_index, Box::pin(futures::FutureExt::map(elected, |()| Outcome::Nothing)))
     }
 
     /// Pauses the standby controllers, so that the active one cannot commit the write that follows.

@@ -103,9 +103,9 @@ impl Members {
     /// generation.
     pub(super) fn lack(&self) -> Option<String> {
         let mut generations = BTreeMap::new();
-        for seat in self.seats.iter().filter(|slot| slot.is_taken) {
-            let group = &seat.group;
-            let member = &seat.member;
+        for slot in self.seats.iter().filter(|slot| slot.is_taken) {
+            let group = &slot.group;
+            let member = &slot.member;
             if !matches!(member.standing, Standing::Assigned) {
                 return Some(format!("member {:?} of {group} has no assignment", member.id));
             }

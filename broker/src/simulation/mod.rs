@@ -157,8 +157,8 @@ ottla_testkit::counters! {
         compared_ledgers,
         broker_requests,
         handovers,
-        taken_partitions,
-        changes_of_kind, taken_tasks, finished_records, redeliveries,
+        acquired_partitions,
+        group_conversions, acquired_tasks, finished_records, redeliveries,
         kills,
         power_cuts,
         pauses,
@@ -169,15 +169,15 @@ ottla_testkit::counters! {
         reassignments,
         grown_from_one,
         cleanings,
-        cleaned_cuts,
+        truncations_below_clean,
         moves,
-        ended_moves,
+        canceled_moves,
         resumed_moves,
         broken_disks,
         stops,
         lost,
         doubled,
-        voids,
+        exempt_partitions,
         restored_points, complete_points,
         fetches_during_slow_work, stall_handovers, stall_rejoins,
     }
@@ -190,8 +190,8 @@ impl Counters {
         let rare = [
             "doubled",
             "lost",
-            "voids",
-            "taken_tasks",
+            "exempt_partitions",
+            "acquired_tasks",
             "finished_records",
             "redeliveries",
             "restored_points",
@@ -275,7 +275,8 @@ fn slow_and_stalled_disks_lose_nothing_and_their_replicas_rejoin() {
 fn share_groups_and_streams_groups_keep_their_invariants() {
     let total = run_seeds(Broken::NoSharingRule, SCHEDULES / 3);
     assert!(
-        total.schedules < 10 || ![total.taken_tasks, total.finished_records, total.redeliveries].contains(&0)
+        total.schedules < 10
+            || ![total.acquired_tasks, total.finished_records, total.redeliveries].contains(&0)
     );
 }
 

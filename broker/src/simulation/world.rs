@@ -421,7 +421,7 @@ impl World {
         }
 
         self.books.counters.truncations += std::mem::take(&mut broker.engine.truncations);
-        self.books.counters.cleaned_cuts += u64::from(broker.was_cut_below_clean());
+        self.books.counters.truncations_below_clean += u64::from(broker.was_cut_below_clean());
         let leaving = |peer: &ottla_quorum::image::BrokerImage| peer.in_controlled_shutdown && !peer.fenced;
         if broker.image.offset() != before && broker.image.cluster.brokers.values().any(|peer| leaving(peer))
         {

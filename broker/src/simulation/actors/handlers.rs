@@ -97,8 +97,8 @@ fn add_partition(
     let partitions = [(name.clone(), partition_index)];
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
 
-    let decided = broker.transactions.ask("", move |it, context, reply| {
-        it.when_complete(&id.clone(), context, move |transactions, context| {
+    let decided = broker.transactions.ask("", move |transactions, context, reply| {
+        transactions.when_complete(&id.clone(), context, move |transactions, context| {
             let outcome = if verify_only {
                 let is_added = transactions.verify(&id, producer, &partitions).map(|added| added == [true]);
                 is_added.and_then(|added| added.then_some(()).ok_or(ErrorCode::TransactionAbortable))

@@ -133,8 +133,8 @@ impl Holdings {
     }
 
     pub(super) fn report(&self, checker: &mut Books, is_exempt: bool) -> Result<(), Violation> {
-        checker.counters.taken_partitions = self.takings.values().map(|all| all.len() as u64).sum();
-        checker.counters.changes_of_kind = self.changes_of_kind;
+        checker.counters.acquired_partitions = self.takings.values().map(|all| all.len() as u64).sum();
+        checker.counters.group_conversions = self.changes_of_kind;
         ensure(is_exempt || self.fault.is_none(), || self.fault.clone().unwrap_or_default())
     }
 

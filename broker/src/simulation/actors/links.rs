@@ -29,7 +29,7 @@ use crate::transaction_rpc::Markers;
 /// can send its markers at once.
 const SLOW_MARKERS_MS: i64 = 100;
 
-/// Runs the senders' tasks and timers in the world's time.
+/// Runs the senders' tasks and timers in simulation time.
 pub(super) struct SenderRuntime {
     pub(super) runtime: Runtime,
     began: Instant,

@@ -304,8 +304,8 @@ impl World {
 
     fn handle(&mut self, wire: &Wire, to: To, handler: Handler) -> Result<(), Violation> {
         let found = match to.clone() {
-            To::Node(at, incarnation) => {
-                Some(at).filter(|node_index| self.nodes[*node_index].life == incarnation)
+            To::Node(node_index, incarnation) => {
+                Some(node_index).filter(|node_index| self.nodes[*node_index].life == incarnation)
             }
             To::Link(from, id) if self.is_cut_either_way(from, id) => None,
             To::Broker(id) | To::Link(_, id) => self.nodes.iter().position(|node| node.id == id),
@@ -325,18 +325,19 @@ impl World {
             return Ok(());
         }
 
-        let Some(at) = found.filter(|node_index| self.nodes[*node_index].paused_until <= self.now) else {
+        let Some(node_index) = found.filter(|node_index| self.nodes[*node_index].paused_until <= self.now)
+        else {
             return Ok(());
         };
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[node_index];
         node.set_clock(self.now);
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
 
-        let handled = handler(broker, To::Node(at, node.life));
+        let handled = handler(broker, To::Node(node_index, node.life));
         let wire = wire.clone();
         // A handler keeps its partition alive, and a partition must not outlive its node for long.
         wire.clone()
             .spawn(async move { drop(select(handled, Box::pin(wire.sleep(RESPONSE_TIMEOUT_MS))).await) });
-        self.touch(at)
+        self.touch(node_index)
     }
 }

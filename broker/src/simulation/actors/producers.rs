@@ -255,10 +255,10 @@ async fn coordinate<T: Send + 'static>(
     for _ in 0..8 {
         let id = id.clone();
         let operation = operation.clone();
-        let decide = move |it: &mut Transactions,
+        let decide = move |state: &mut Transactions,
                            context: &mut WriteContext<Transactions>,
                            reply: Reply<T>| {
-            it.when_complete(&id.clone(), context, move |state, context| {
+            state.when_complete(&id.clone(), context, move |state, context| {
                 let error_code = |refusal| {
                     if let Refusal::Error(error) = refusal { error } else { ErrorCode::UnknownServerError }
                 };

@@ -47,10 +47,12 @@ impl Threads {
     fn take_up(&mut self, slot: usize, assigned: &Tasks, snapshot: &Sight) {
         for task in assigned.difference(&self.held(slot)) {
             let own = self.seats[&slot].0.clone();
-            for (at, (other, owned)) in self.seats.iter().filter(|(other_slot, _)| **other_slot != slot) {
+            for (other_slot, (other, owned)) in
+                self.seats.iter().filter(|(other_slot, _)| **other_slot != slot)
+            {
                 let clashes = |other_task: &Task| {
                     other_task.id == task.id
-                        && (at / 2 == slot / 2
+                        && (other_slot / 2 == slot / 2
                             || (other_task.role, task.role) == (Role::Active, Role::Active))
                 };
                 for (_, theirs) in owned.iter().filter(|(other_task, _)| clashes(other_task)) {
@@ -71,7 +73,7 @@ impl Threads {
     }
 
     pub(super) fn report(&self, checker: &mut Books, is_exempt: bool) -> Result<(), Violation> {
-        checker.counters.taken_tasks = self.taken;
+        checker.counters.acquired_tasks = self.taken;
         ensure(is_exempt || self.fault.is_none(), || self.fault.clone().unwrap_or_default())
     }
 

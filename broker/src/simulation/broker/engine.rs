@@ -251,12 +251,12 @@ impl Engine {
             Asker::Fetcher(number) => {
                 let awaits_response =
                     |state: &Waits| matches!(state, Waits::Fetch(n) | Waits::Answer(n) if *n == number);
-                let Some((fetcher, waits, _)) =
+                let Some((fetcher, state, _)) =
                     self.fetchers.iter_mut().find(|entry| awaits_response(&entry.1))
                 else {
                     return;
                 };
-                match (std::mem::take(waits), reply) {
+                match (std::mem::take(state), reply) {
                     (_, Some(Reply::Fetched(response))) => fetcher.fetched(Ok(*response), now),
                     (_, Some(Reply::Bounds(response))) => fetcher.bounded(Ok(*response), now),
                     (Waits::Fetch(_), _) => fetcher.fetched(Err(disconnected), now),

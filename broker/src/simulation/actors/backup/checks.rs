@@ -187,13 +187,13 @@ impl Restored {
             ensure(end >= expected, || format!("{id:?} ends at {end}, but {expected} was committed before"))?;
         }
 
-        for it in self
+        for commit in self
             .offsets
             .iter()
             .filter(|commit| commit.group == READERS && !checker.is_part_void(TOPIC, commit.partition.index))
         {
-            let end = self.logs[&(TOPIC.into(), it.partition.index)].0.end_offset().0;
-            ensure(it.offset <= end, || format!("{it:?} is beyond the data, which ends at {end}"))?;
+            let end = self.logs[&(TOPIC.into(), commit.partition.index)].0.end_offset().0;
+            ensure(commit.offset <= end, || format!("{commit:?} is beyond the data, which ends at {end}"))?;
         }
 
         if !self.is_complete {

@@ -1,4 +1,4 @@
-//! Facts about request types; the table itself is generated.
+//! Properties of each API key, read from a generated table.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -12,7 +12,7 @@ pub(crate) struct ApiSpec {
     pub min: i16,
     /// The highest version that is not marked unstable.
     pub max: i16,
-    /// The highest version there is.
+    /// The highest version, including an unstable one.
     pub latest: i16,
     pub request_flexible_from: Option<i16>,
     pub response_flexible_from: Option<i16>,
@@ -64,13 +64,13 @@ impl ApiKey {
         self.spec().latest
     }
 
-    /// The stable versions: those to be served.
+    /// The stable versions, which the broker serves.
     pub const fn versions(self) -> RangeInclusive<i16> {
         self.min_version()..=self.max_version()
     }
 
     /// The lowest version that ApiVersions advertises. For Produce this is 0, although versions below its
-    /// minimum are refused: otherwise some versions of librdkafka turn compression off (KAFKA-18659).
+    /// minimum are rejected. Otherwise some versions of librdkafka turn compression off (KAFKA-18659).
     pub const fn advertised_min(self) -> i16 {
         match self {
             Self::Produce => 0,
@@ -78,7 +78,7 @@ impl ApiKey {
         }
     }
 
-    /// The version of the header before a request of this version.
+    /// The request header version for this API version.
     pub const fn request_header_version(self, version: i16) -> i16 {
         match self.spec().request_flexible_from {
             Some(from) if version >= from => 2,
@@ -86,8 +86,8 @@ impl ApiKey {
         }
     }
 
-    /// The version of the header before a response of this version. Always 0 for ApiVersions, since the
-    /// client does not know yet what the broker understands (KIP-511).
+    /// The response header version for this API version. Always 0 for ApiVersions, because the client does
+    /// not yet know which versions the broker supports (KIP-511).
     pub const fn response_header_version(self, version: i16) -> i16 {
         match self.spec().response_flexible_from {
             Some(from) if version >= from && !matches!(self, Self::ApiVersions) => 1,

@@ -1,4 +1,5 @@
-//! Takes the schemas out of Kafka's jars: without comments and prose, one field a line.
+//! Extracts the schemas from Kafka's jars, and writes them with one field per line, without comments or
+//! descriptions.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -10,7 +11,7 @@ use serde_json::Value;
 
 use crate::schema::{FAMILIES, Field, Kind, Schema};
 
-/// Which jar holds which family. Data types that the Raft layer writes are in the clients' jar too.
+/// The jar of each schema family. The clients jar also contains data types that the Raft layer writes.
 const JARS: [(&str, &str); 7] = [
     ("kafka-clients-", "client"),
     ("kafka-metadata-", "metadata"),
@@ -21,7 +22,7 @@ const JARS: [(&str, &str); 7] = [
     ("kafka-raft-", "raft"),
 ];
 
-/// Data types of the clients' jar that are contents of control records.
+/// The data types in the clients jar that are control record payloads.
 const CONTROL_RECORDS: [&str; 7] = [
     "ControlRecordTypeSchema",
     "EndTxnMarker",
@@ -41,6 +42,7 @@ pub fn extract(jars: &Path, target: &Path) -> Result<()> {
         }
         fs::create_dir_all(&folder)?;
     }
+
     for (prefix, family) in JARS {
         let jar = find_jar(jars, prefix)?;
         for entry in unzip(&["-Z1"], &jar, &[])?.lines().filter(|name| name.ends_with(".json")) {
@@ -104,6 +106,7 @@ fn without_comments(text: &str) -> String {
             }
             previous = c;
         }
+
         kept.push_str(line.get(..end).unwrap_or(line));
         kept.push('\n');
     }
@@ -125,10 +128,12 @@ fn render(schema: &Schema) -> Result<String> {
     let mut head = schema.clone();
     (head.fields, head.common_structs) = (Vec::new(), Vec::new());
     let head = serde_json::to_string(&head)?;
+
     let mut text = head.strip_suffix(",\"fields\":[]}").unwrap_or(&head).to_owned();
     text.push_str(",\n\"fields\":[");
     render_fields(&mut text, &schema.fields, 1)?;
     text.push(']');
+
     if !schema.common_structs.is_empty() {
         text.push_str(",\n\"commonStructs\":[");
         for (n, common) in schema.common_structs.iter().enumerate() {
@@ -140,6 +145,7 @@ fn render(schema: &Schema) -> Result<String> {
         }
         text.push(']');
     }
+
     text.push_str("}\n");
     Ok(text)
 }
@@ -149,6 +155,7 @@ fn render_fields(text: &mut String, fields: &[Field], depth: usize) -> Result<()
         let mut leaf = field.clone();
         leaf.fields.clear();
         let leaf = serde_json::to_string(&leaf)?;
+
         write!(text, "{}\n{}", if n == 0 { "" } else { "," }, " ".repeat(depth))?;
         if field.fields.is_empty() {
             text.push_str(&leaf);

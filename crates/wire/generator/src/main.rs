@@ -1,8 +1,8 @@
 //! Extracts Kafka's message schemas from the published jars and turns them into Rust.
 //!
 //! - `ottla-wire-generator extract <jar-dir>` rewrites `crates/wire/schemas` (needs `unzip`);
-//! - `ottla-wire-generator generate [--check]` rewrites `crates/wire/src/generated` (needs `rustfmt`), or
-//!   fails when what is committed differs.
+//! - `ottla-wire-generator generate [--check]` rewrites `crates/wire/src/generated` (needs `rustfmt`). With
+//!   `--check`, it only fails if the committed code differs.
 
 mod emit;
 mod extract;
@@ -20,6 +20,7 @@ fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let wire = wire_crate();
+
     match arguments.as_slice() {
         ["extract", jars] => extract::extract(Path::new(jars), &wire.join("schemas")),
         ["generate"] => generated(&wire)?.write(&wire.join("src/generated")),
@@ -46,6 +47,7 @@ mod tests {
         let wire = wire_crate();
         let elsewhere = wire_crate().join("schemas");
         let sources = generated(&wire).unwrap();
+
         sources.check(&wire.join("src/generated")).unwrap();
         assert!(sources.check(&elsewhere).is_err());
     }

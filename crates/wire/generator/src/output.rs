@@ -18,6 +18,7 @@ impl Sources {
         let scratch = std::env::temp_dir().join(format!("ottla-wire-generator-{}", std::process::id()));
         let raw = Self(files.into_iter().map(|(path, text)| (path, format!("{HEADER}{text}"))).collect());
         raw.write(&scratch)?;
+
         let formatted = rustfmt(&scratch.join("mod.rs")).and_then(|()| raw.read_back(&scratch));
         fs::remove_dir_all(&scratch)?;
         formatted
@@ -37,6 +38,7 @@ impl Sources {
         if folder.exists() {
             fs::remove_dir_all(folder)?;
         }
+
         for (path, text) in &self.0 {
             let path = folder.join(path);
             fs::create_dir_all(path.parent().unwrap_or(folder))?;
@@ -45,7 +47,7 @@ impl Sources {
         Ok(())
     }
 
-    /// Fails when the folder does not hold exactly these files.
+    /// Fails unless the folder contains exactly these files.
     pub fn check(&self, folder: &Path) -> Result<()> {
         let present = files_below(folder)?;
         for (path, text) in &self.0 {
@@ -54,6 +56,7 @@ impl Sources {
                 bail!("{} differs from its schema; run `ottla-wire-generator generate`", path.display());
             }
         }
+
         match present.iter().find(|path| !self.0.contains_key(*path)) {
             Some(path) => bail!("{} is not generated from any schema", path.display()),
             None => Ok(()),

@@ -35,7 +35,7 @@ pub struct Schema {
     pub common_structs: Vec<CommonStruct>,
 }
 
-/// What a schema describes.
+/// The kind of data that a schema describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
@@ -89,7 +89,7 @@ pub struct CommonStruct {
 }
 
 impl Field {
-    /// The versions that have the field; the tagged ones where nothing else is said.
+    /// The versions that have the field. Defaults to its tagged versions.
     pub fn versions(&self) -> Versions {
         self.versions.unwrap_or(self.tagged_versions)
     }
@@ -99,7 +99,7 @@ impl Field {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Type {
-    /// `bool`, `int8` … `float64`, `uuid`: of fixed width.
+    /// A fixed-width type: `bool`, `int8` … `float64` or `uuid`.
     Fixed(Fixed),
     String,
     Bytes,
@@ -144,6 +144,7 @@ impl TryFrom<String> for Type {
         if let Some((_, fixed)) = FIXED.iter().find(|(name, _)| *name == text) {
             return Ok(Self::Fixed(*fixed));
         }
+
         match text.as_str() {
             "string" => Ok(Self::String),
             "bytes" => Ok(Self::Bytes),
@@ -193,7 +194,7 @@ impl Versions {
         if both.is_empty() { Self::default() } else { both }
     }
 
-    /// Whether every version of `other` is one of these.
+    /// Whether this range contains every version of `other`.
     pub fn covers(self, other: Self) -> bool {
         other.is_empty() || (self.from <= other.from && other.to <= self.to)
     }
@@ -234,12 +235,14 @@ pub fn load(folder: &Path) -> Result<Vec<Schema>> {
         let entries = fs::read_dir(folder.join(family)).with_context(|| format!("schemas/{family}"))?;
         let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
         paths.sort();
+
         for path in paths {
             let text = fs::read_to_string(&path)?;
             let schema: Schema = serde_json::from_str(&text).with_context(|| path.display().to_string())?;
             schemas.push(Schema { family: family.to_owned(), ..schema });
         }
     }
+
     if schemas.is_empty() {
         bail!("no schema under {}", folder.display());
     }

@@ -8,10 +8,10 @@ use super::{
 use bytes::{BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
-/// The lengths and deltas of a record take no more, in bytes.
+/// The maximum size of a record's lengths and deltas, in bytes.
 const RECORD_OVERHEAD: usize = 36;
 
-/// A record to be put into a batch.
+/// A record to add to a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     /// Milliseconds since the epoch, or -1.
@@ -20,7 +20,7 @@ pub struct Record {
     pub key: Option<Bytes>,
     /// Value, `None` for null.
     pub value: Option<Bytes>,
-    /// Headers in their order.
+    /// Headers, in order.
     pub headers: Vec<(ByteString, Option<Bytes>)>,
 }
 
@@ -54,6 +54,7 @@ impl BatchBuilder {
             base_sequence: NO_SEQUENCE,
             record_count: 0,
         };
+
         Self {
             header,
             transactional: false,
@@ -64,14 +65,14 @@ impl BatchBuilder {
         }
     }
 
-    /// Partition leader epoch; the leader's append sets it again.
+    /// Sets the partition leader epoch. The leader overwrites it on append.
     #[must_use]
     pub fn leader_epoch(mut self, leader_epoch: i32) -> Self {
         self.header.partition_leader_epoch = leader_epoch;
         self
     }
 
-    /// Producer id, epoch and sequence of the first record.
+    /// Sets the producer ID, the producer epoch and the first record's sequence.
     #[must_use]
     pub fn producer(mut self, id: i64, epoch: i16, base_sequence: i32) -> Self {
         self.header.producer_id = id;
@@ -109,7 +110,7 @@ impl BatchBuilder {
         self.push_at(delta, timestamp, key.as_deref(), value.as_deref(), &headers);
     }
 
-    /// Adds a record with an offset delta of its own, which must exceed the last one's.
+    /// Adds a record with an explicit offset delta, which must exceed the previous record's.
     pub fn push_at(
         &mut self,
         offset_delta: i32,
@@ -138,18 +139,19 @@ impl BatchBuilder {
             put_nullable(out, Some(name.as_bytes()));
             put_nullable(out, value.as_deref());
         }
+
         self.body.reserve(RECORD_OVERHEAD + self.scratch.len());
         put_len(&mut self.body, self.scratch.len());
         self.body.put_slice(&self.scratch);
     }
 
-    /// Records so far.
+    /// The number of records added so far.
     #[must_use]
     pub fn record_count(&self) -> i32 {
         self.header.record_count
     }
 
-    /// Bytes of the batch if it were built now without compression.
+    /// The current uncompressed size of the batch.
     #[must_use]
     pub fn size_in_bytes(&self) -> usize {
         HEADER_LEN + self.body.len()
@@ -166,7 +168,7 @@ impl BatchBuilder {
     /// The batch with its body passed through `compress`, which must produce `compression`'s format.
     ///
     /// # Errors
-    /// What `compress` says, or [`BatchError::Build`] if the batch exceeds `i32::MAX` bytes.
+    /// The error from `compress`, or [`BatchError::Build`] if the batch exceeds `i32::MAX` bytes.
     pub fn build_with<E: From<BatchError>>(
         mut self,
         compression: Compression,
@@ -174,10 +176,12 @@ impl BatchBuilder {
     ) -> Result<Bytes, E> {
         let body =
             if compression == Compression::None { self.body } else { compress(&self.body)?[..].into() };
+
         let length = HEADER_LEN - LOG_OVERHEAD + body.len();
         self.header.batch_length =
             i32::try_from(length).map_err(|_| BatchError::Build("batch exceeds 2 GiB"))?;
         self.header.last_offset_delta = self.header.last_offset_delta.max(0);
+
         let timestamp_type = match self.append_time {
             Some(append_time) => {
                 self.header.max_timestamp = append_time;
@@ -188,6 +192,7 @@ impl BatchBuilder {
         self.header.set_attributes(compression, timestamp_type);
         self.header.set_flags(self.transactional, self.control);
         self.header.seal(&body);
+
         let mut out = BytesMut::with_capacity(HEADER_LEN + body.len());
         out.put_slice(&self.header.to_bytes());
         out.put_slice(&body);

@@ -11,7 +11,7 @@ const TRANSACTIONAL_MASK: i16 = 0x10;
 const CONTROL_MASK: i16 = 0x20;
 const DELETE_HORIZON_MASK: i16 = 0x40;
 
-/// Codec of a batch's body; the number is the one in the attributes.
+/// The compression codec of a batch. The discriminant is its value in the attributes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Compression {
@@ -59,17 +59,17 @@ impl TryFrom<u8> for Compression {
     }
 }
 
-/// What the timestamps of a batch mean (`message.timestamp.type`).
+/// The source of a batch's timestamps (`message.timestamp.type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum TimestampType {
     /// Set by the producer, one per record.
     #[default]
     CreateTime,
-    /// Set by the leader, the same for the whole batch: its max timestamp.
+    /// Set by the leader for the whole batch, and stored as its max timestamp.
     LogAppendTime,
 }
 
-/// A v2 batch header by value. Offsets, epochs and ids are raw, as on the wire.
+/// A parsed v2 batch header. Offsets, epochs and IDs are raw wire values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// Offset of the first record that the batch was written with. Compaction keeps it.
@@ -86,7 +86,7 @@ pub struct BatchHeader {
     pub attributes: i16,
     /// Last offset minus base offset, kept by compaction.
     pub last_offset_delta: i32,
-    /// Timestamp that the records' deltas count from (ms), or the delete horizon.
+    /// The base of the records' timestamp deltas (ms), or the delete horizon.
     pub base_timestamp: i64,
     /// Largest timestamp (ms), or the append time of the whole batch.
     pub max_timestamp: i64,
@@ -96,12 +96,12 @@ pub struct BatchHeader {
     pub producer_epoch: i16,
     /// Sequence of the first record or -1.
     pub base_sequence: i32,
-    /// Records in the body, after compaction fewer than the offsets span.
+    /// The number of records. After compaction it can be smaller than the offset range.
     pub record_count: i32,
 }
 
 impl BatchHeader {
-    /// Reads the header at the start of `bytes`; the body need not be there.
+    /// Reads the header at the start of `bytes`. The body may be missing.
     ///
     /// # Errors
     /// When bytes are missing, the magic is not 2 or the length is smaller than a header.
@@ -110,6 +110,7 @@ impl BatchHeader {
         if magic != MAGIC_V2 {
             return Err(BatchError::UnsupportedMagic(magic));
         }
+
         let head: &[u8; HEADER_LEN] = bytes
             .first_chunk()
             .ok_or(BatchError::Truncated { needed: HEADER_LEN, available: bytes.len() })?;
@@ -128,6 +129,7 @@ impl BatchHeader {
             base_sequence: i32::from_be_bytes(field::<53, 4>(head)),
             record_count: i32::from_be_bytes(field::<57, 4>(head)),
         };
+
         let length = usize::try_from(header.batch_length).unwrap_or(0);
         if length < HEADER_LEN - LOG_OVERHEAD {
             return Err(BatchError::InvalidLength(header.batch_length));
@@ -146,6 +148,7 @@ impl BatchHeader {
                 rest = tail;
             }
         };
+
         put(&self.base_offset.to_be_bytes());
         put(&self.batch_length.to_be_bytes());
         put(&self.partition_leader_epoch.to_be_bytes());
@@ -162,13 +165,13 @@ impl BatchHeader {
         out
     }
 
-    /// Offset of the last record that was ever in the batch. Saturates on absurd headers.
+    /// Offset of the last record that was ever in the batch. Saturates on overflow.
     #[must_use]
     pub fn last_offset(&self) -> i64 {
         self.base_offset.saturating_add(i64::from(self.last_offset_delta))
     }
 
-    /// Offset after the batch. Saturates on absurd headers.
+    /// Offset after the batch. Saturates on overflow.
     #[must_use]
     pub fn next_offset(&self) -> i64 {
         self.last_offset().saturating_add(1)
@@ -180,6 +183,7 @@ impl BatchHeader {
         if self.base_sequence < 0 {
             return self.base_sequence;
         }
+
         let sum = i64::from(self.base_sequence) + i64::from(self.last_offset_delta);
         let span = i64::from(i32::MAX) + 1;
         i32::try_from(sum.rem_euclid(span)).unwrap_or_default()
@@ -199,7 +203,7 @@ impl BatchHeader {
         Compression::try_from(u8::try_from(self.attributes & COMPRESSION_MASK).unwrap_or_default())
     }
 
-    /// What the timestamps mean.
+    /// The timestamp type from the attributes.
     #[must_use]
     pub fn timestamp_type(&self) -> TimestampType {
         if self.attributes & TIMESTAMP_TYPE_MASK == 0 {

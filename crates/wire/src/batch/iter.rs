@@ -1,4 +1,4 @@
-//! Walking over the batches of a buffer.
+//! Iterates over the batches in a buffer.
 
 use super::record::Records;
 use super::{BatchError, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD, MAGIC_OFFSET, compute_crc};
@@ -14,10 +14,10 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Parses the batch at the start of `bytes` and cuts it off there.
+    /// Parses the batch at the start of `bytes`, and ignores any bytes after it.
     ///
     /// # Errors
-    /// When it is not a v2 batch or not all there.
+    /// The batch is not v2, or is truncated.
     pub fn parse(bytes: &Bytes) -> Result<Self, BatchError> {
         let size = batch_size(bytes)?;
         if bytes.get(MAGIC_OFFSET).is_some() {
@@ -26,6 +26,7 @@ impl Batch {
         if bytes.len() < size {
             return Err(BatchError::Truncated { needed: size, available: bytes.len() });
         }
+
         Ok(Self { header: BatchHeader::parse(bytes)?, bytes: bytes.slice(..size) })
     }
 
@@ -60,13 +61,13 @@ impl Batch {
     }
 }
 
-/// The batches in `bytes`, in order. After the first error nothing more is returned.
+/// Iterates over the batches in `bytes`. Stops after the first error.
 #[must_use]
 pub fn batches(bytes: &Bytes) -> Batches {
     Batches { rest: bytes.clone() }
 }
 
-/// Iterator made by [`batches`].
+/// The iterator returned by [`batches`].
 #[derive(Clone, Debug)]
 pub struct Batches {
     rest: Bytes,
@@ -79,6 +80,7 @@ impl Iterator for Batches {
         if self.rest.is_empty() {
             return None;
         }
+
         let parsed = Batch::parse(&self.rest);
         match &parsed {
             Ok(batch) => self.rest = self.rest.slice(batch.bytes.len()..),
@@ -88,7 +90,7 @@ impl Iterator for Batches {
     }
 }
 
-/// Size of the batch at the start of `bytes` as its length field says.
+/// The size of the batch at the start of `bytes`, according to its length field.
 fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
     let truncated = BatchError::Truncated { needed: LOG_OVERHEAD, available: bytes.len() };
     let (head, _) = bytes.split_first_chunk::<LOG_OVERHEAD>().ok_or(truncated)?;

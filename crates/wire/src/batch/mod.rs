@@ -1,9 +1,9 @@
 //! Record batches of format v2 (KIP-98): header view, iteration, in-place patches, building, record
 //! iteration.
 //!
-//! A batch is opaque to the rest of the codec. Nothing here trusts a length: every field is checked against
-//! the bytes that are there, and nothing is allocated from a count on the wire. Compression is not done here;
-//! a body is handed over as it is stored (see `ottla_log::compression`).
+//! A batch is opaque to the rest of the codec. Lengths are untrusted: every field is checked against the
+//! available bytes, and no allocation is sized by an unchecked count. This module does not compress or
+//! decompress bodies (see `ottla_log::compression`).
 
 mod builder;
 mod header;
@@ -34,7 +34,7 @@ pub const MAGIC_OFFSET: usize = 16;
 /// The only magic value that is written and read.
 pub const MAGIC_V2: i8 = 2;
 
-/// "No producer", "no sequence", "no timestamp", "no epoch" are all -1 on the wire.
+/// Producer ID of a batch without a producer.
 pub const NO_PRODUCER_ID: i64 = -1;
 /// Producer epoch of a batch without a producer.
 pub const NO_PRODUCER_EPOCH: i16 = -1;
@@ -45,16 +45,16 @@ pub const NO_TIMESTAMP: i64 = -1;
 /// Partition leader epoch that no leader has set yet.
 pub const NO_LEADER_EPOCH: i32 = -1;
 
-/// Why bytes are not a valid batch or record.
+/// An invalid batch or record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BatchError {
-    /// Fewer bytes than the header or the length field asks for.
+    /// There are fewer bytes than the header or the length field requires.
     #[error("truncated batch: it needs {needed} bytes, but only {available} remain")]
     Truncated {
         /// Bytes that the batch needs.
         needed: usize,
-        /// Bytes that are there.
+        /// Bytes that are available.
         available: usize,
     },
     /// Message sets of magic 0 and 1 are not supported, nor is anything above 2.
@@ -63,18 +63,18 @@ pub enum BatchError {
     /// The length field is negative or smaller than a header.
     #[error("invalid batch length {0}")]
     InvalidLength(i32),
-    /// Checksum in the header and over the bytes differ.
+    /// The stored and the computed checksum differ.
     #[error("checksum mismatch: crc in the header is {stored:#010x}, computed {computed:#010x}")]
     Crc {
         /// Value in the header.
         stored: u32,
-        /// Value over the bytes.
+        /// Value computed from the bytes.
         computed: u32,
     },
     /// The attributes name a codec that does not exist.
     #[error("unknown compression type {0}")]
     UnknownCompression(u8),
-    /// Records are asked for while the body is compressed.
+    /// The records cannot be read, because the body is compressed.
     #[error("expected an uncompressed batch, but its body is compressed with {0:?}")]
     Compressed(Compression),
     /// A varint is too long or ends early.
@@ -83,7 +83,7 @@ pub enum BatchError {
     /// A record's lengths do not add up.
     #[error("invalid record: {0}")]
     Record(&'static str),
-    /// Something to be built does not fit into the format's fields.
+    /// A value is too large for the batch format.
     #[error("cannot build batch: {0}")]
     Build(&'static str),
 }

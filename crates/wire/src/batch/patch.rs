@@ -1,6 +1,6 @@
-//! What a leader changes in a batch that it appends.
+//! In-place changes that a leader makes to a batch on append.
 //!
-//! Base offset and leader epoch lie outside the checksum; timestamp type and max timestamp lie inside.
+//! The checksum covers the timestamp type and max timestamp, but not the base offset and leader epoch.
 
 use std::iter::successors;
 use std::sync::LazyLock;
@@ -11,7 +11,7 @@ use crc_fast::{CrcAlgorithm, checksum};
 /// First byte that the checksum covers.
 const CRC_START: usize = 21;
 
-/// CRC32C over everything from the attributes on; of nothing if `batch` is shorter than that.
+/// The CRC32C from the attributes to the end of `batch`. A shorter input counts as empty.
 #[must_use]
 pub fn compute_crc(batch: &[u8]) -> u32 {
     crc32c(batch.get(CRC_START..).unwrap_or_default())
@@ -46,9 +46,11 @@ pub fn patch_max_timestamp(
     if header.timestamp_type() == timestamp_type && header.max_timestamp == max_timestamp {
         return Ok(());
     }
+
     header.set_attributes(header.compression()?, timestamp_type);
     header.max_timestamp = max_timestamp;
     put(batch, 0, &header.to_bytes())?;
+
     let crc = compute_crc(batch);
     put(batch, 17, &crc.to_be_bytes())
 }
@@ -59,7 +61,7 @@ impl BatchHeader {
         self.seal_with_body_crc(crc32c(body), body.len());
     }
 
-    /// As [`BatchHeader::seal`], when the body's own CRC32C is known: no second pass over the body.
+    /// Like [`BatchHeader::seal`], but uses the body's known CRC32C to avoid a second pass over it.
     pub fn seal_with_body_crc(&mut self, body_crc: u32, body_len: usize) {
         self.crc = self.crc_with_body(body_crc, body_len);
     }
@@ -68,7 +70,7 @@ impl BatchHeader {
     /// The body is not read.
     #[must_use]
     pub fn crc_changed_from(&self, before: &BatchHeader, body_len: usize) -> u32 {
-        // CRCs are linear: the checksums differ by what the headers differ by, shifted by the body's length.
+        // CRCs are linear: the checksums differ by the headers' CRC difference, shifted by the body's length.
         let carried = self.crc_with_body(0, body_len) ^ before.crc_with_body(0, body_len);
         before.crc ^ carried
     }
@@ -82,18 +84,19 @@ impl BatchHeader {
     }
 }
 
-/// A CRC32C times x to the power of the bits in `bytes`. `crc_fast::checksum_combine` does the same by
-/// squaring matrices, which takes longer than the append of a small batch.
+/// Multiplies a CRC32C by `x^(8 * bytes)`. `crc_fast::checksum_combine` does the same by squaring matrices,
+/// which takes longer than appending a small batch.
 fn shifted(crc: u32, bytes: usize) -> u32 {
-    /// For 1, 2, 4 … bytes. The highest bit stands for 1, so the first is x to the power of 8.
+    /// The factors for 1, 2, 4 … bytes. The highest bit represents `x^0`, so the first factor is `x^8`.
     static POWERS: LazyLock<Vec<u32>> = LazyLock::new(|| {
         successors(Some(1 << 23), |power| Some(product(*power, *power))).take(usize::BITS as usize).collect()
     });
+
     let bits = successors(Some(bytes), |rest| Some(rest >> 1)).take_while(|rest| *rest > 0);
     bits.zip(&*POWERS).filter(|(rest, _)| rest & 1 == 1).fold(crc, |crc, (_, power)| product(crc, *power))
 }
 
-/// The product of two polynomials, modulo Castagnoli's.
+/// The product of two polynomials, modulo the Castagnoli polynomial.
 fn product(first: u32, mut second: u32) -> u32 {
     const CASTAGNOLI: u32 = 0x82f6_3b78;
     let mut sum = 0;
@@ -119,6 +122,7 @@ fn put(batch: &mut [u8], at: usize, value: &[u8]) -> Result<(), BatchError> {
     if available < HEADER_LEN {
         return Err(BatchError::Truncated { needed: HEADER_LEN, available });
     }
+
     let field = batch.get_mut(at..at + value.len());
     field.ok_or(BatchError::Truncated { needed: at + value.len(), available })?.copy_from_slice(value);
     Ok(())

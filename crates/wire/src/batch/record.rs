@@ -18,7 +18,7 @@ pub struct BatchRecord {
     pub key: Option<Bytes>,
     /// Value, `None` if null (a tombstone in a compacted topic).
     pub value: Option<Bytes>,
-    /// Headers in their order; keys may repeat.
+    /// Headers, in order. Keys may repeat.
     pub headers: Vec<(ByteString, Option<Bytes>)>,
 }
 
@@ -35,7 +35,7 @@ pub struct Records {
 }
 
 impl Records {
-    /// `body` is what follows the header, decompressed.
+    /// Creates the iterator. `body` is the decompressed data after the header.
     #[must_use]
     pub fn new(header: &BatchHeader, body: Bytes) -> Self {
         let append_time = header.timestamp_type() == TimestampType::LogAppendTime;
@@ -52,10 +52,12 @@ impl Records {
         let (body, len) = record_body(&self.rest)?;
         let record = self.rest.slice_ref(body);
         self.rest = self.rest.slice(len..);
+
         let (meta, rest) = read_meta(&record)?;
         let (key, rest) = read_bytes(&record, rest, "key")?;
         let (value, rest) = read_bytes(&record, rest, "value")?;
         let headers = read_headers(&record, rest)?;
+
         let timestamp = self.base_timestamp.wrapping_add(meta.timestamp_delta);
         Ok(BatchRecord {
             offset: self.base_offset.saturating_add(i64::from(meta.offset_delta)),
@@ -76,6 +78,7 @@ impl Iterator for Records {
             let leftover = !std::mem::take(&mut self.rest).is_empty();
             return leftover.then_some(Err(BatchError::Record("unexpected bytes after the last record")));
         }
+
         self.left -= 1;
         let record = self.read();
         if record.is_err() {
@@ -86,7 +89,7 @@ impl Iterator for Records {
     }
 }
 
-/// What validation needs of a record, without touching its payload.
+/// The fields of a record that validation needs, without its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordMeta {
     /// Offset minus the batch's base offset.
@@ -97,16 +100,17 @@ pub struct RecordMeta {
     pub has_key: bool,
 }
 
-/// Walks over the record at the start of `input`, checking all its lengths; returns the rest. Does not
+/// Checks all lengths of the record at the start of `input`, and returns the remaining input. Does not
 /// allocate.
 ///
 /// # Errors
-/// When lengths run over the record or bytes of it are left.
+/// A field extends beyond the record, or the record has trailing bytes.
 pub fn skim_record(input: &[u8]) -> Result<(RecordMeta, &[u8]), BatchError> {
     let (record, len) = record_body(input)?;
     let (meta, rest) = read_meta(record)?;
     let (key, rest) = take_nullable(rest, "key")?;
     let (_, mut rest) = take_nullable(rest, "value")?;
+
     let count;
     (count, rest) = read_varint(rest)?;
     for _ in 0..header_count(count, rest)? {
@@ -116,13 +120,14 @@ pub fn skim_record(input: &[u8]) -> Result<(RecordMeta, &[u8]), BatchError> {
         }
         (_, rest) = take_nullable(after, "header")?;
     }
+
     if !rest.is_empty() {
         return Err(BatchError::Record("unexpected bytes after the last header"));
     }
     Ok((RecordMeta { has_key: key.is_some(), ..meta }, input.get(len..).unwrap_or_default()))
 }
 
-/// The record without its length prefix, and the bytes it takes with it.
+/// Returns the record without its length prefix, and its size including the prefix.
 fn record_body(input: &[u8]) -> Result<(&[u8], usize), BatchError> {
     let (length, rest) = read_varint(input)?;
     let length = usize::try_from(length).map_err(|_| BatchError::Record("negative length"))?;
@@ -146,6 +151,7 @@ fn take_nullable<'a>(
     if length < 0 {
         return Ok((None, rest));
     }
+
     let length = usize::try_from(length).map_err(|_| BatchError::Record(what))?;
     let (field, rest) = rest.split_at_checked(length).ok_or(BatchError::Record(what))?;
     Ok((Some(field), rest))
@@ -163,6 +169,7 @@ fn read_bytes<'a>(
 fn read_headers(record: &Bytes, input: &[u8]) -> Result<Vec<(ByteString, Option<Bytes>)>, BatchError> {
     let (count, mut rest) = read_varint(input)?;
     let count = header_count(count, rest)?;
+
     let mut headers = Vec::with_capacity(count);
     for _ in 0..count {
         let (name, after) = read_bytes(record, rest, "header")?;
@@ -172,6 +179,7 @@ fn read_headers(record: &Bytes, input: &[u8]) -> Result<Vec<(ByteString, Option<
         (value, rest) = read_bytes(record, after, "header")?;
         headers.push((name, value));
     }
+
     if rest.is_empty() {
         Ok(headers)
     } else {

@@ -18,11 +18,13 @@ fn sample() -> BatchBuilder {
 fn built_batch_reads_back() {
     let bytes = sample().build();
     let batch = Batch::parse(&bytes).unwrap();
+
     batch.verify_crc().unwrap();
     assert_eq!(batch.header.size_in_bytes(), bytes.len());
     assert_eq!((batch.header.base_offset, batch.header.last_offset()), (42, 43));
     assert_eq!((batch.header.base_timestamp, batch.header.max_timestamp), (1000, 1000));
     assert_eq!(batch.header.last_sequence(), 0, "the sequence wraps after i32::MAX");
+
     let records: Vec<_> = batch.records().unwrap().collect::<Result<_, _>>().unwrap();
     assert_eq!(records[0].key.as_deref(), Some(&b"k"[..]));
     assert_eq!((records[1].offset, records[1].timestamp), (43, 900));
@@ -37,9 +39,11 @@ fn offset_and_epoch_patches_keep_the_crc_and_timestamp_patch_renews_it() {
     patch_leader_epoch(&mut raw, 99).unwrap();
     let before = Batch::parse(&Bytes::from(raw.clone())).unwrap();
     before.verify_crc().unwrap();
+
     patch_max_timestamp(&mut raw, TimestampType::LogAppendTime, 5000).unwrap();
     let after = Batch::parse(&Bytes::from(raw)).unwrap();
     after.verify_crc().unwrap();
+
     assert_ne!(before.header.crc, after.header.crc);
     assert_eq!(after.header.base_offset, 1 << 40);
     assert!(after.records().unwrap().all(|r| r.unwrap().timestamp == 5000));
@@ -67,10 +71,12 @@ fn crc_from_the_bodys_crc_holds_for_bodies_of_any_length() {
 fn crc_after_a_header_change_needs_no_body() {
     let bytes = sample().build();
     let before = BatchHeader::parse(&bytes).unwrap();
+
     let mut after = before;
     after.max_timestamp = 123_456;
     after.set_attributes(Compression::None, TimestampType::LogAppendTime);
     after.crc = after.crc_changed_from(&before, bytes.len() - HEADER_LEN);
+
     let whole = [&after.to_bytes()[..], &bytes[HEADER_LEN..]].concat();
     assert_eq!(after.crc, compute_crc(&whole));
 }
@@ -79,6 +85,7 @@ fn crc_after_a_header_change_needs_no_body() {
 fn iteration_stops_at_the_first_error() {
     let mut raw = sample().build().to_vec();
     raw.extend_from_slice(&sample().build()[..50]);
+
     let all: Vec<_> = batches(&Bytes::from(raw)).collect();
     assert_eq!(all.len(), 2);
     assert!(matches!(all[1], Err(BatchError::Truncated { .. })));
@@ -92,11 +99,13 @@ fn old_magic_and_absurd_lengths_are_refused() {
         raw[MAGIC_OFFSET] = magic;
         assert_eq!(Batch::parse(&raw.into()), Err(BatchError::UnsupportedMagic(magic.cast_signed())));
     }
+
     for length in [i32::MIN, -1, 0, 48] {
         let mut raw = good.clone();
         raw[8..12].copy_from_slice(&length.to_be_bytes());
         assert_eq!(Batch::parse(&raw.into()), Err(BatchError::InvalidLength(length)));
     }
+
     let mut raw = good;
     raw[8..12].copy_from_slice(&i32::MAX.to_be_bytes());
     assert!(matches!(Batch::parse(&raw.into()), Err(BatchError::Truncated { .. })));
@@ -111,11 +120,12 @@ fn varints_round_trip_and_overlong_ones_are_refused() {
         let narrow = i32::try_from(value);
         assert_eq!(read_varint(&out).map(|(v, _)| v).ok(), narrow.ok());
     }
+
     assert_eq!(read_varlong(&[0xff; 11]), Err(BatchError::Varint));
     assert_eq!(read_varint(&[0x80; 4]), Err(BatchError::Varint));
 }
 
-/// Bits are flipped all over a valid batch: every reader returns, none panics, and the CRC notices.
+/// Overwrites random bytes of a valid batch. Every reader must terminate without a panic.
 #[test]
 fn mutated_batches_never_panic() {
     let good = sample().build();
@@ -128,6 +138,7 @@ fn mutated_batches_never_panic() {
             raw[at] = u8::try_from((state >> 20) & 0xff).unwrap();
         }
         raw.truncate(raw.len() - usize::try_from(state % 3).unwrap());
+
         for batch in batches(&raw.into()).flatten() {
             let mut rest = &batch.body()[..];
             while let Ok((_, after)) = skim_record(rest) {

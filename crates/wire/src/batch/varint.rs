@@ -33,11 +33,13 @@ fn read_unsigned(input: &[u8], max_bytes: usize) -> Result<(u64, &[u8]), BatchEr
         if shift == 63 && bits > 1 {
             return Err(BatchError::Varint);
         }
+
         value |= bits << shift;
         if byte & 0x80 == 0 {
             return Ok((value, input.get(i + 1..).unwrap_or_default()));
         }
     }
+
     Err(BatchError::Varint)
 }
 

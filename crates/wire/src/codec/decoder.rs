@@ -1,4 +1,4 @@
-//! Reading from a frame, without copying and without trusting its lengths.
+//! Zero-copy decoding of untrusted frames.
 
 use bytes::Bytes;
 
@@ -14,37 +14,36 @@ use crate::types::{Str, Uuid};
 /// Every length is checked before it is used: a slice must lie within the frame, and an array cannot have
 /// more elements than there are bytes left.
 ///
-/// The memory that all arrays of a frame take together is limited too: to sixteen times the size of a small
-/// frame, and to less for a large one. A struct of empty strings has a few bytes on the wire and some hundred
-/// in memory, so without the limit a frame full of them would take seventy times its size.
+/// The total memory for the arrays of a frame is limited too: to 16 times the size of a small frame, and less
+/// for a large one. A struct of empty strings is a few bytes on the wire but hundreds in memory, so without
+/// the limit a frame full of them would need 70 times its size.
 ///
-/// `flexible` arguments tell whether lengths are compact (unsigned varints, one more than the length) or of
-/// fixed width.
+/// The `flexible` arguments select compact lengths (the length plus one, as an unsigned varint) instead of
+/// fixed-width lengths.
 #[derive(Debug, Clone)]
 pub struct Decoder {
     data: Bytes,
     position: usize,
-    /// How many bytes of memory further arrays may take.
+    /// The remaining memory budget for arrays, in bytes.
     memory: usize,
 }
 
-/// How much memory arrays may take for each byte of a small frame. Real messages need less than 10.
+/// The memory budget per byte of a small frame. Real messages need less than 10.
 const MEMORY_PER_BYTE: usize = 16;
 
-/// How much memory arrays may take in addition, whatever the size of the frame.
+/// The memory budget that every frame gets in addition, regardless of its size.
 const MEMORY_BASE: usize = 64 * 1024;
 
-/// How much memory the arrays of a large frame may take, besides [`MEMORY_PER_BYTE_OF_LARGE`] for each byte.
+/// The fixed part of a large frame's memory budget.
 const MEMORY_OF_LARGE: usize = 8 * 1024 * 1024;
 
-/// How much memory arrays may take for each byte of a large frame. Messages about a hundred thousand
-/// partitions need less than 4.
+/// The memory budget per byte of a large frame. Messages with 100,000 partitions need less than 4.
 const MEMORY_PER_BYTE_OF_LARGE: usize = 4;
 
-/// How much memory arrays may take, however large the frame is.
+/// The upper limit of the size-dependent memory budget.
 const MEMORY_MAX: usize = 128 * 1024 * 1024;
 
-/// How many tagged fields one struct may have. Apache Kafka takes as many.
+/// The maximum number of tagged fields per struct, as in Apache Kafka.
 const MAX_TAGS: u32 = 10_000;
 
 macro_rules! fixed_width {
@@ -63,17 +62,17 @@ impl Decoder {
         Self { data, position: 0, memory }
     }
 
-    /// How many bytes are left.
+    /// The number of unread bytes.
     pub fn remaining(&self) -> usize {
         self.data.len().saturating_sub(self.position)
     }
 
-    /// How many bytes have been read.
+    /// The number of bytes read so far.
     pub fn position(&self) -> usize {
         self.position
     }
 
-    /// All bytes that are left.
+    /// Consumes and returns all remaining bytes.
     pub fn rest(&mut self) -> Bytes {
         let rest = self.data.slice(self.position..);
         self.position = self.data.len();
@@ -127,6 +126,7 @@ impl Decoder {
         if len > MAX_STRING_LEN {
             return Err(DecodeFault::StringTooLong(len));
         }
+
         Str::try_from(self.slice(len)?).map(Some).map_err(|_| DecodeFault::Utf8)
     }
 
@@ -168,6 +168,7 @@ impl Decoder {
         if claimed > remaining {
             return Err(DecodeFault::ArrayTooLong { claimed, remaining });
         }
+
         self.take_memory(claimed, size_of::<T>())?;
         let mut elements = Vec::with_capacity(claimed);
         for _ in 0..claimed {
@@ -176,8 +177,8 @@ impl Decoder {
         Ok(Some(elements))
     }
 
-    /// Reads a struct behind a marker, or null. The marker is a signed byte, negative for null; in a tagged
-    /// field it is an unsigned varint, zero for null.
+    /// Reads a null marker, and then the struct unless it is null. The marker is a signed byte, negative for
+    /// null. In a tagged field it is an unsigned varint, zero for null.
     pub fn nullable_struct<T>(
         &mut self,
         tagged: bool,
@@ -187,8 +188,8 @@ impl Decoder {
         if is_null { Ok(None) } else { read(self).map(Some) }
     }
 
-    /// Reads a section of tagged fields. `read` gets the tag and a decoder over the field's bytes, and says
-    /// whether it knows the tag; the others are returned.
+    /// Reads a section of tagged fields, and returns the unknown ones. `read` gets the tag and a decoder over
+    /// the field's bytes, and returns whether it recognizes the tag.
     pub fn tags(
         &mut self,
         mut read: impl FnMut(u32, &mut Self) -> Result<bool, DecodeFault>,
@@ -198,13 +199,16 @@ impl Decoder {
         if claimed > MAX_TAGS {
             return Err(DecodeFault::TooManyElements);
         }
+
         for _ in 0..claimed {
             let tag = self.unsigned_varint()?;
             let size = self.unsigned_varint()?;
             let data = self.slice(usize::try_from(size).unwrap_or(usize::MAX))?;
+
             let mut field = Self { data, position: 0, memory: self.memory };
             let known = read(tag, &mut field)?;
             self.memory = field.memory;
+
             if known {
                 match field.remaining() {
                     0 => {}
@@ -261,7 +265,7 @@ impl Decoder {
     }
 }
 
-/// How much memory the arrays of a frame may take, in bytes.
+/// The memory budget for the arrays of a frame, in bytes.
 fn memory_for(frame: usize) -> usize {
     let small = frame.saturating_mul(MEMORY_PER_BYTE);
     let large = frame.saturating_mul(MEMORY_PER_BYTE_OF_LARGE).saturating_add(MEMORY_OF_LARGE);

@@ -1,4 +1,4 @@
-//! The table of request types.
+//! Generates the table of API keys.
 
 use std::fmt::Write as _;
 
@@ -6,10 +6,11 @@ use anyhow::{Context, Result};
 
 use crate::schema::{Kind, Schema, Versions};
 
-/// The enum `ApiKey` and one row of facts for each of its variants.
+/// Generates the `ApiKey` enum and an `ApiSpec` for each variant.
 pub fn source(schemas: &[Schema]) -> Result<String> {
     let mut requests: Vec<&Schema> = schemas.iter().filter(|schema| schema.kind == Kind::Request).collect();
     requests.sort_by_key(|schema| schema.api_key);
+
     let mut variants = String::new();
     let mut rows = String::new();
     let mut all = String::new();
@@ -19,11 +20,13 @@ pub fn source(schemas: &[Schema]) -> Result<String> {
         let key = request.api_key.context("a request without key")?;
         let response = schemas.iter().find(|schema| schema.name == format!("{name}Response"));
         let response = response.with_context(|| format!("{name} has no response"))?;
+
         writeln!(variants, "/// The {name} API.\n{name} = {key},")?;
         write!(all, "ApiKey::{name}, ")?;
         writeln!(codes, "{key} => ApiKey::{name},")?;
         writeln!(rows, "ApiKey::{name} => {},", row(name, request, response))?;
     }
+
     Ok(format!(
         "use crate::api_key::ApiSpec;\n\n\
          /// A request type of the protocol.\n\

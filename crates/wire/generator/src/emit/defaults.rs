@@ -1,4 +1,4 @@
-//! Default values of fields, and the test whether a field has its default.
+//! Generates the default values of fields, and comparisons against them.
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -11,6 +11,7 @@ pub fn default_of(field: &Field) -> Result<String> {
     if defaults_to_null(field) {
         return Ok("None".to_owned());
     }
+
     let value = match &field.kind {
         Type::Fixed(fixed) => fixed_default(*fixed, field)?,
         Type::String => match text(field).unwrap_or_default().as_str() {
@@ -22,6 +23,7 @@ pub fn default_of(field: &Field) -> Result<String> {
         Type::Array(_) => "Vec::new()".to_owned(),
         Type::Struct(name) => format!("{name}::default()"),
     };
+
     Ok(if is_nullable(field) && field.kind != Type::Records { format!("Some({value})") } else { value })
 }
 
@@ -36,7 +38,7 @@ pub fn is_derivable(field: &Field) -> Result<bool> {
         || matches!(&field.kind, Type::Struct(_) if !is_nullable(field)))
 }
 
-/// The condition for `self.name` not being the default.
+/// A condition that is true if `self.name` differs from the default.
 pub fn differs(field: &Field, name: &str) -> Result<String> {
     let default = default_of(field)?;
     let inner = |access: &str| match &field.kind {
@@ -44,6 +46,7 @@ pub fn differs(field: &Field, name: &str) -> Result<String> {
         Type::Struct(struct_name) => format!("*{access} != {struct_name}::default()"),
         _ => format!("*{access} != {default}"),
     };
+
     Ok(match default.as_str() {
         "None" => format!("self.{name}.is_some()"),
         some if some.starts_with("Some(") => format!("self.{name}.as_ref().is_none_or(|x| {})", inner("x")),

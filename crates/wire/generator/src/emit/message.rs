@@ -1,4 +1,4 @@
-//! The module of one message: its structs, and what identifies it.
+//! Generates the module of one message: its structs and their trait implementations.
 
 use std::fmt::Write as _;
 
@@ -18,6 +18,7 @@ pub fn source(schema: &Schema) -> Result<String> {
         versions: schema.valid_versions,
         flexible: schema.flexible_versions,
     };
+
     code.push_str(&structure(&root).with_context(|| schema.name.clone())?);
     code.push_str(&identity(schema));
     for scope in nested(schema, &root) {
@@ -68,12 +69,14 @@ fn structure(scope: &Scope) -> Result<String> {
     for field in scope.fields {
         derivable &= defaults::is_derivable(field)?;
     }
+
     let derives = if derivable { "Debug, Clone, PartialEq, Default" } else { "Debug, Clone, PartialEq" };
     let mut code = format!("#[derive({derives})]\npub struct {} {{\n", scope.name);
     for field in scope.fields {
         writeln!(code, "pub {}: {},", field_name(&field.name), rust_type(field))?;
     }
     code.push_str(if flexible { "pub unknown_tagged_fields: Vec<RawTaggedField>,\n}\n\n" } else { "}\n\n" });
+
     if !derivable {
         writeln!(code, "impl Default for {} {{ fn default() -> Self {{ Self {{", scope.name)?;
         for field in scope.fields {
@@ -81,6 +84,7 @@ fn structure(scope: &Scope) -> Result<String> {
         }
         code.push_str(if flexible { "unknown_tagged_fields: Vec::new(),\n} } }\n\n" } else { "} } }\n\n" });
     }
+
     write!(
         code,
         "impl Fields for {} {{\nfn read(d: &mut Decoder, v: i16) -> Result<Self, DecodeFault> {{\n{}\n}}\n\n\
@@ -98,11 +102,13 @@ fn identity(schema: &Schema) -> String {
         versions if versions.is_empty() => "None".to_owned(),
         versions => format!("Some({})", versions.from),
     };
+
     let mut code = format!(
         "impl Message for {name} {{\nconst NAME: &'static str = \"{name}\";\n\
          const VERSIONS: RangeInclusive<i16> = {from}..={to};\n\
          const FLEXIBLE_FROM: Option<i16> = {flexible};\n}}\n\n"
     );
+
     if schema.kind == Kind::Request {
         let api = name.trim_end_matches("Request");
         code.push_str(&format!(

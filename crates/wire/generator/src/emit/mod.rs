@@ -1,4 +1,4 @@
-//! Rust sources for the schemas: one module a message, one list of modules a family, the table of API keys.
+//! Generates Rust from the schemas: a module per message, a module list per family, and the API key table.
 
 mod api_keys;
 mod defaults;
@@ -28,6 +28,7 @@ pub fn sources(schemas: &[Schema]) -> Result<BTreeMap<PathBuf, String>> {
         }
         files.insert(folder.join("mod.rs"), module_list(&members));
     }
+
     let records: String =
         FAMILIES.iter().filter(|f| **f != "client").map(|f| format!("pub mod {f};\n")).collect();
     files.insert("records/mod.rs".into(), records);

@@ -1,4 +1,4 @@
-//! The body of `read`.
+//! Generates the body of `read`.
 
 use super::scope::{Scope, guarded, is_nullable};
 use crate::names::field_name;
@@ -8,19 +8,23 @@ use crate::schema::{Field, Fixed, Type, Versions};
 pub fn body(scope: &Scope) -> String {
     let mut code = scope.bind_flexible();
     code.push_str("let mut m = Self::default();\n");
+
     for field in scope.fields {
         let present = scope.of(field);
         let tagged = scope.tagged(field);
         if present.is_empty() || tagged.covers(present) {
             continue;
         }
+
         let condition = Scope::condition(scope.versions, present);
         code.push_str(&guarded(condition.as_deref(), &assignment(scope, field, present)));
     }
+
     if !scope.flexible.is_empty() {
         let condition = Scope::condition(scope.versions, scope.flexible.and(scope.versions));
         code.push_str(&guarded(condition.as_deref(), &tags(scope)));
     }
+
     code.push_str("Ok(m)");
     code
 }
@@ -34,6 +38,7 @@ fn tags(scope: &Scope) -> String {
         let guard = guard.map(|condition| format!(" if {condition}")).unwrap_or_default();
         arms.push_str(&format!("{tag}{guard} => {{ {} }}\n", assignment(scope, field, tagged)));
     }
+
     if arms.is_empty() {
         return "m.unknown_tagged_fields = d.unknown_tags()?;".to_owned();
     }
@@ -46,12 +51,14 @@ fn assignment(scope: &Scope, field: &Field, within: Versions) -> String {
     let name = field_name(&field.name);
     let f = scope.flexible(field);
     let tagged = within == scope.tagged(field);
+
     if field.kind == Type::Records && within.and(field.nullable_versions).is_empty() {
         return format!("m.{name} = Some(d.bytes({f})?.into());");
     }
     if !is_nullable(field) || field.kind == Type::Records {
         return format!("m.{name} = {};", value(&field.kind, f));
     }
+
     let nullable = within.and(field.nullable_versions);
     match Scope::condition(within, nullable) {
         None => format!("m.{name} = {};", nullable_value(&field.kind, f, tagged)),
@@ -75,7 +82,7 @@ fn value(kind: &Type, f: &str) -> String {
     }
 }
 
-/// `tagged` structs have another marker for null.
+/// A struct in a tagged field uses a different null marker.
 fn nullable_value(kind: &Type, f: &str, tagged: bool) -> String {
     match kind {
         Type::String => format!("d.nullable_string({f})?"),
@@ -98,7 +105,7 @@ fn reader(element: &Type, f: &str) -> String {
     }
 }
 
-/// The method of decoder and encoder for a type of fixed width.
+/// The name of the `Decoder` and `Encoder` method for a fixed-width type.
 pub fn method(fixed: Fixed) -> &'static str {
     match fixed {
         Fixed::Bool => "bool",

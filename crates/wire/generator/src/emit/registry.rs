@@ -1,10 +1,10 @@
-//! The list of all schemas, for tests and tools that treat every message alike.
+//! Generates the list of all schemas, for tests and tools that handle messages generically.
 
 use crate::schema::{Kind, Schema};
 
 use super::rust_path;
 
-/// One row a message.
+/// Generates one entry per message.
 pub fn source(schemas: &[Schema]) -> String {
     let rows: String = schemas.iter().map(|schema| format!("{},\n", row(schema))).collect();
     format!(
@@ -23,6 +23,7 @@ fn row(schema: &Schema) -> String {
         Kind::CoordinatorKey => "CoordinatorKey",
         Kind::CoordinatorValue => "CoordinatorValue",
     };
+
     let key = schema.api_key.map_or("None".to_owned(), |key| format!("Some({key})"));
     format!("Schema::of::<{}>(\"{}\", Kind::{kind}, {key})", rust_path(schema), schema.family)
 }

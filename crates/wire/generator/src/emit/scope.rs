@@ -1,4 +1,4 @@
-//! The versions in which a struct occurs, and the conditions on `v` that its fields need there.
+//! Tracks the versions in which a struct exists, and builds the version checks for its fields.
 
 use crate::names::field_name;
 use crate::schema::{Field, Type, Versions};
@@ -19,13 +19,13 @@ impl Scope<'_> {
         self.versions.and(field.versions())
     }
 
-    /// The versions of this struct in which the field is a tagged one.
+    /// The versions of this struct in which the field is tagged.
     pub fn tagged(&self, field: &Field) -> Versions {
         self.of(field).and(field.tagged_versions)
     }
 
-    /// The condition for `v` being one of `versions`, given that it is one of `within`; `None` when always
-    /// so.
+    /// A condition that tests whether `v` is in `versions`, given that it is in `within`. Returns `None` if
+    /// that is always true.
     pub fn condition(within: Versions, versions: Versions) -> Option<String> {
         if versions.covers(within) {
             return None;
@@ -33,6 +33,7 @@ impl Scope<'_> {
         if versions.is_empty() {
             return Some("false".to_owned());
         }
+
         let from = (versions.from > within.from).then(|| format!("v >= {}", versions.from));
         let to = (versions.to < within.to).then(|| format!("v <= {}", versions.to));
         Some(match (from, to) {
@@ -42,7 +43,7 @@ impl Scope<'_> {
         })
     }
 
-    /// The expression that tells whether the field's lengths are compact; `f` is bound where it depends on
+    /// An expression for whether the field uses compact lengths. It is the variable `f` if that depends on
     /// `v`.
     pub fn flexible(&self, field: &Field) -> &'static str {
         let flexible = field.flexible_versions.unwrap_or(self.flexible);
@@ -55,7 +56,7 @@ impl Scope<'_> {
         }
     }
 
-    /// `let f = …;` where a field needs it.
+    /// The statement `let f = …;`, if any field needs it.
     pub fn bind_flexible(&self) -> String {
         let needed = self.fields.iter().any(|field| self.flexible(field) == "f" && has_length(&field.kind));
         match Self::condition(self.versions, self.flexible.and(self.versions)) {
@@ -70,7 +71,7 @@ impl Scope<'_> {
     }
 }
 
-/// Whether some version lets the field be null, so that it is an `Option`.
+/// Whether the field is nullable in any version, which makes it an `Option`.
 pub fn is_nullable(field: &Field) -> bool {
     !field.nullable_versions.is_empty() || field.kind == Type::Records
 }

@@ -1,4 +1,4 @@
-//! The body of `write`.
+//! Generates the body of `write`.
 
 use anyhow::Result;
 
@@ -14,15 +14,17 @@ pub fn body(scope: &Scope) -> Result<String> {
     for field in scope.fields {
         code.push_str(&plain_field(scope, field)?);
     }
+
     if !scope.flexible.is_empty() {
         let condition = Scope::condition(scope.versions, scope.flexible.and(scope.versions));
         code.push_str(&guarded(condition.as_deref(), &tags(scope)?));
     }
+
     code.push_str("Ok(())");
     Ok(code)
 }
 
-/// Writes a field where it is untagged; refuses a value that a version without the field would lose.
+/// Code that writes an untagged field, and rejects a value that would be lost in a version without the field.
 fn plain_field(scope: &Scope, field: &Field) -> Result<String> {
     let present = scope.of(field);
     let tagged = scope.tagged(field);
@@ -33,6 +35,7 @@ fn plain_field(scope: &Scope, field: &Field) -> Result<String> {
     );
     let condition = Scope::condition(scope.versions, present);
     let untagged = if tagged.covers(present) { String::new() } else { statement(scope, field, present) };
+
     Ok(match (condition, field.ignorable) {
         (None, _) => format!("{untagged}\n"),
         (Some(_), true) if untagged.is_empty() => String::new(),
@@ -59,6 +62,7 @@ fn tags(scope: &Scope) -> Result<String> {
     if tagged.is_empty() {
         return Ok("e.unknown_tags(&self.unknown_tagged_fields)?;".to_owned());
     }
+
     let mut code = "let mut t = Tags::new();\n".to_owned();
     for field in tagged {
         let condition = Scope::condition(scope.versions.and(scope.flexible), scope.tagged(field));
@@ -68,6 +72,7 @@ fn tags(scope: &Scope) -> Result<String> {
         let tag = field.tag.unwrap_or_default();
         code.push_str(&format!("if {condition} {{ t.push({tag}, |e| {{ {statement} Ok(()) }})?; }}\n"));
     }
+
     code.push_str("e.tags(t, &self.unknown_tagged_fields)?;");
     Ok(code)
 }
@@ -76,6 +81,7 @@ fn statement(scope: &Scope, field: &Field, within: Versions) -> String {
     let name = field_name(&field.name);
     let f = scope.flexible(field);
     let required = format!("required(&self.{name}, \"{}\")?", scope.label(field));
+
     if field.kind == Type::Records {
         let nullable = Scope::condition(within, within.and(field.nullable_versions));
         let check = match nullable {
@@ -87,9 +93,11 @@ fn statement(scope: &Scope, field: &Field, within: Versions) -> String {
         };
         return format!("{check}e.nullable_records({f}, &self.{name})?;");
     }
+
     if !is_nullable(field) {
         return non_null(&field.kind, f, &format!("self.{name}"), false);
     }
+
     let nullable = within.and(field.nullable_versions);
     let tagged = within == scope.tagged(field);
     match Scope::condition(within, nullable) {
@@ -115,7 +123,7 @@ fn non_null(kind: &Type, f: &str, access: &str, is_reference: bool) -> String {
     }
 }
 
-/// `tagged` structs have another marker for null.
+/// A struct in a tagged field uses a different null marker.
 fn or_null(kind: &Type, f: &str, name: &str, tagged: bool) -> String {
     match kind {
         Type::String => format!("e.nullable_string({f}, &self.{name})?;"),

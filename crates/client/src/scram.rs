@@ -1,4 +1,4 @@
-//! SCRAM from the caller's side (RFC 5802, 7677): both sides prove that they know the password.
+//! The client side of SCRAM (RFC 5802, RFC 7677), in which client and server authenticate each other.
 
 use std::num::NonZeroU32;
 
@@ -10,22 +10,21 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use super::credentials::{Login, Mechanism};
 use super::hash::ScramHash;
 
-/// Bytes of a nonce.
 const NONCE: usize = 24;
-/// The most iterations that are carried out. Kafka's nodes have 16384 at most.
+/// Challenges with a higher iteration count are rejected. Kafka uses at most 16,384.
 const MOST_ITERATIONS: u32 = 1 << 20;
 
-/// One authentication by SCRAM.
+/// The state of one SCRAM exchange.
 #[derive(Debug)]
 pub(crate) struct Scram<'a> {
     login: &'a Login,
-    /// The first message without its header.
+    /// The `client-first-message-bare`: the first message without its GS2 header.
     bare: String,
     nonce: String,
 }
 
 impl<'a> Scram<'a> {
-    /// Begins. `None` where the system gives no random numbers.
+    /// Starts an exchange with a random nonce. Returns `None` if the random number generator fails.
     pub(crate) fn begin(login: &'a Login) -> Option<Self> {
         let mut random = [0; NONCE];
         rand::fill(&mut random).ok()?;
@@ -38,13 +37,13 @@ impl<'a> Scram<'a> {
         Self { login, bare: format!("n={user},r={nonce}{extension}"), nonce }
     }
 
-    /// The first message.
+    /// The `client-first-message`.
     pub(crate) fn first(&self) -> Vec<u8> {
         format!("n,,{}", self.bare).into_bytes()
     }
 
-    /// The second message, and what the node answers if it knows the user, too. `None` if the challenge makes
-    /// no sense.
+    /// Returns the `client-final-message` and the expected `server-final-message`, or `None` if the challenge
+    /// is invalid.
     pub(crate) fn answer(&self, challenge: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
         let challenge = std::str::from_utf8(challenge).ok()?;
         let mut fields = challenge.split(',');
@@ -54,6 +53,7 @@ impl<'a> Scram<'a> {
         if iterations.get() > MOST_ITERATIONS {
             return None;
         }
+
         let hash = self.hash();
         let salted = hash.salted(&self.login.password, &salt, iterations);
         let client_key = hash.client_key(&salted);
@@ -61,6 +61,7 @@ impl<'a> Scram<'a> {
         let messages = format!("{},{challenge},{signed}", self.bare);
         let signature = hash.sign(&hash.stored_key(&client_key), messages.as_bytes());
         let proof: Vec<u8> = client_key.iter().zip(signature).map(|(key, sign)| key ^ sign).collect();
+
         let own = hash.sign(&hash.server_key(&salted), messages.as_bytes());
         let expected = format!("v={}", BASE64.encode(own));
         Some((format!("{signed},p={}", BASE64.encode(proof)).into_bytes(), expected.into_bytes()))
@@ -74,7 +75,7 @@ impl<'a> Scram<'a> {
     }
 }
 
-/// Whether the node has proven that it knows the user.
+/// Compares the server's final message with the expected one in constant time.
 pub(crate) fn is_proven(said: &[u8], expected: &[u8]) -> bool {
     verify_slices_are_equal(said, expected).is_ok()
 }
@@ -83,7 +84,6 @@ pub(crate) fn is_proven(said: &[u8], expected: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// The example of RFC 7677.
     #[test]
     fn the_example_of_the_standard_is_answered_as_there() {
         let user = "user".to_owned();
@@ -91,6 +91,7 @@ mod tests {
         let login = Login { mechanism: Mechanism::ScramSha256, user, password, is_token: false };
         let scram = Scram::with_nonce(&login, "rOprNGfwEbeRWgbNEkqO".to_owned());
         assert_eq!(scram.first(), b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
+
         let challenge =
             "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
         let (proof, expected) = scram.answer(challenge.as_bytes()).unwrap();
@@ -108,6 +109,7 @@ mod tests {
         let scram = Scram::with_nonce(&login, "mine".to_owned());
         assert_eq!(scram.first(), b"n,,n=a=3Db=2Cc,r=mine");
         assert!(scram.answer(b"r=mine+its,s=AAAA,i=4096").is_some());
+
         for wrong in [
             "",
             "r=its,s=AAAA,i=4096",

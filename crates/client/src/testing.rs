@@ -1,4 +1,4 @@
-//! A broker that answers as a test wants it to.
+//! A mock broker whose responses are supplied by the test.
 #![expect(clippy::unwrap_used, reason = "a test ends where its broker cannot serve")]
 
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use ottla_wire::{ApiKey, Decoder, Message, decode_request_header, encode_respons
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-/// What a broker does with a request that is not ApiVersions.
+/// Returns the response frame for an API key, version and correlation ID. It is not called for ApiVersions.
 pub type Answer = Arc<dyn Fn(ApiKey, i16, i32) -> Option<Bytes> + Send + Sync>;
 
-/// As [`Answer`], but it also gets the body of the request.
+/// Like [`Answer`], but also receives the request body.
 pub type Served = Arc<dyn Fn(ApiKey, i16, i32, Decoder) -> Option<Bytes> + Send + Sync>;
 
-/// What it offers beside ApiVersions.
+/// The APIs that the mock advertises.
 const OFFERED: [ApiKey; 16] = [
     ApiKey::DescribeCluster,
     ApiKey::Metadata,
@@ -37,16 +37,18 @@ const OFFERED: [ApiKey; 16] = [
     ApiKey::DescribeUserScramCredentials,
 ];
 
-/// A broker that offers a few requests up to `version` and closes a connection where there is no answer.
+/// Starts a mock broker that advertises a few APIs up to `version`, and closes the connection if `handler`
+/// returns `None`. Returns its address and a count of accepted connections.
 pub async fn broker(version: i16, answer: Answer) -> (String, Arc<AtomicUsize>) {
     serving(version, Arc::new(move |key, version, id, _| answer(key, version, id))).await
 }
 
-/// As [`broker`].
+/// Like [`broker`], with a handler that receives the request body.
 pub async fn serving(version: i16, answer: Served) -> (String, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let connections = Arc::new(AtomicUsize::new(0));
+
     let count = Arc::clone(&connections);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
@@ -54,17 +56,19 @@ pub async fn serving(version: i16, answer: Served) -> (String, Arc<AtomicUsize>)
             tokio::spawn(serve(stream, version, Arc::clone(&answer)));
         }
     });
+
     (address, connections)
 }
 
 async fn serve(mut stream: TcpStream, version: i16, answer: Served) {
     while let Ok(length) = stream.read_u32().await {
-        // A hello of TLS looks like a giant frame.
+        // A TLS ClientHello looks like the start of a huge frame.
         let Some(length) = usize::try_from(length).ok().filter(|length| *length < 1 << 24) else { return };
         let mut frame = vec![0; length];
         stream.read_exact(&mut frame).await.unwrap();
         let (header, body) = decode_request_header(frame.into()).unwrap();
         let key = ApiKey::try_from(header.request_api_key).unwrap();
+
         let answer = match key {
             ApiKey::ApiVersions => Some(offer(version, header.correlation_id)),
             _ => answer(key, header.request_api_version, header.correlation_id, body),
@@ -85,7 +89,7 @@ fn offer(version: i16, correlation_id: i32) -> Bytes {
     framed(&offered, ApiKey::ApiVersions, 0, correlation_id)
 }
 
-/// An answer with its length.
+/// Encodes a response with its length prefix.
 pub fn framed<M: Message>(message: &M, key: ApiKey, version: i16, correlation_id: i32) -> Bytes {
     let body = encode_response(message, key, version, correlation_id).unwrap().into_bytes().unwrap();
     [&u32::try_from(body.len()).unwrap().to_be_bytes()[..], &body].concat().into()

@@ -33,6 +33,7 @@ async fn the_highest_common_version_is_used() {
             }),
         )
         .await;
+
         open(&address).await.unwrap().send(&MetadataRequest::default()).await.unwrap();
         assert_eq!(seen.load(Ordering::SeqCst), usize::try_from(used).unwrap());
     }
@@ -42,6 +43,7 @@ async fn the_highest_common_version_is_used() {
 async fn an_api_that_is_not_offered_is_not_asked_for() {
     let (address, _) = broker(4, Arc::new(|_, _, _| None)).await;
     let mut connection = open(&address).await.unwrap();
+
     let error = connection.send(&ElectLeadersRequest::default()).await.unwrap_err();
     assert!(matches!(error, CallError::Unsupported(ApiKey::ElectLeaders)), "{error}");
 }
@@ -61,6 +63,7 @@ async fn nonsense_is_an_error() {
         }),
         ("an empty frame", |_, _, _| Bytes::from_static(&[0, 0, 0, 0])),
     ];
+
     for (what, answer) in cases {
         let (address, _) = broker(4, Arc::new(move |key, version, id| Some(answer(key, version, id)))).await;
         let result = open(&address).await.unwrap().send(&MetadataRequest::default()).await;
@@ -76,18 +79,20 @@ async fn a_broker_that_is_silent_is_given_up() {
         let (_stream, _) = listener.accept().await.unwrap();
         std::future::pending::<()>().await;
     });
+
     tokio::time::pause();
     let result = open(&address).await;
     assert!(matches!(result, Err(CallError::Deadline(_))));
     silent.abort();
 }
 
-/// Sends a request whose answer arrives in these pieces, and returns what the client makes of it.
+/// Sends a request to a server that writes the response in these pieces, and returns the client's result.
 async fn answered_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, CallError> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (other, _) = broker(4, Arc::new(|_, _, _| None)).await;
     let versions = Arc::clone(open(&other).await.unwrap().versions());
+
     let serve = async {
         let (mut stream, _) = listener.accept().await.unwrap();
         let length = stream.read_u32().await.unwrap();
@@ -98,6 +103,7 @@ async fn answered_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, Call
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
+
     let ask = async {
         let stream = tokio::net::TcpStream::connect(&address).await.unwrap();
         let client_id = Str::from_static("test");
@@ -115,6 +121,7 @@ async fn answered_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, Call
         };
         connection.send(&MetadataRequest::default()).await
     };
+
     tokio::join!(ask, serve).0
 }
 
@@ -123,6 +130,7 @@ async fn an_answer_is_whole_however_it_is_cut() {
     let cluster = "x".repeat(30_000);
     let whole = MetadataResponse { cluster_id: Some(Str::from(&*cluster)), ..Default::default() };
     let frame = framed(&whole, ApiKey::Metadata, 4, 1);
+
     for cuts in [vec![], vec![1], vec![4], vec![5, 17_000], vec![2, 4, FIRST, FIRST + 4, frame.len() - 1]] {
         let ends = cuts.iter().copied().chain([frame.len()]);
         let begins = [0].into_iter().chain(cuts.iter().copied());
@@ -130,11 +138,12 @@ async fn an_answer_is_whole_however_it_is_cut() {
         let answer = answered_in_pieces(pieces).await.unwrap();
         assert_eq!(answer.cluster_id, whole.cluster_id, "cut at {cuts:?}");
     }
+
     let half = frame.slice(..frame.len() / 2);
     assert!(matches!(answered_in_pieces(vec![half]).await, Err(CallError::Io { .. })));
 }
 
-/// Settings with which no certificate is believed.
+/// A TLS config that trusts no certificate.
 fn suspicious() -> Arc<rustls::ClientConfig> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
@@ -156,6 +165,7 @@ async fn a_node_without_tls_is_spoken_to_in_plain_text_unless_tls_is_needed() {
                 login: None,
             },
         };
+
         let opened = Connection::open(&address, options).await;
         assert_eq!(opened.is_err(), is_needed, "{opened:?}");
     }
@@ -166,8 +176,10 @@ fn a_strict_client_does_not_fall_back_after_a_certificate_error() {
     // As tokio-rustls reports it.
     let untrusted = rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer);
     let untrusted = io::Error::new(io::ErrorKind::InvalidData, untrusted);
+
     let lenient = Encryption::new(|| None, false);
     assert!(lenient.may_fall_back(&untrusted));
+
     let strict = lenient.strict();
     assert!(!strict.may_fall_back(&untrusted) && strict.may_fall_back(&io::ErrorKind::UnexpectedEof.into()));
 }

@@ -1,6 +1,6 @@
-//! Java's own keystores, as `keytool` wrote them before Java 9 and `-storetype JKS` still does.
+//! Reads JKS keystores, the default format of `keytool` before Java 9 and that of `-storetype JKS`.
 //!
-//! Only a digest over the password and the whole file says whether the password is right.
+//! The store password is only checked through a digest of the password and the whole file.
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
@@ -8,13 +8,13 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use super::{KeyEntry, StoreError};
 use crate::der;
 
-/// Length of a digest, in bytes.
+/// The length of a SHA-1 digest.
 const DIGEST: usize = 20;
-/// Goes into the digest of the file.
+/// A fixed string that Java includes in the file's integrity digest.
 const SALT: &[u8] = b"Mighty Aphrodite";
 const KEY: u32 = 1;
 const CERTIFICATE: u32 = 2;
-/// Version 1 does not name the kinds of certificates.
+/// The first format version that stores a type name before each certificate.
 const VERSION: u32 = 2;
 
 /// A key with its chain, or one trusted certificate.
@@ -32,6 +32,7 @@ pub(super) fn keystore(
 ) -> Result<Vec<KeyEntry>, StoreError> {
     let entries = read(bytes, password)?;
     let has_keys = entries.iter().any(|entry| entry.encrypted_key.is_some());
+
     let open = |JksEntry { alias, encrypted_key, chain }| {
         let key = PrivatePkcs8KeyDer::from(decrypted(encrypted_key?, key_password.unwrap_or_default())?);
         Some(KeyEntry { alias: String::from_utf8_lossy(alias).into_owned(), key: key.into(), chain })
@@ -40,6 +41,7 @@ pub(super) fn keystore(
     if has_keys && keys.is_empty() {
         return Err(StoreError::locked(key_password, "wrong key password"));
     }
+
     Ok(keys)
 }
 
@@ -58,6 +60,7 @@ fn read<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<JksEntry<'a>>
     if password.is_some_and(|password| sha1(&[&wide(password), SALT, body]) != *sum) {
         return Err(StoreError::Unreadable("the keystore's integrity check failed".to_owned()));
     }
+
     entries(Bytes(body)).ok_or_else(damaged)
 }
 
@@ -65,6 +68,7 @@ fn entries(mut rest: Bytes<'_>) -> Option<Vec<JksEntry<'_>>> {
     let _magic = rest.u32()?;
     let version = rest.u32()?;
     let count = rest.u32()?;
+
     let entry = |_| {
         let kind = rest.u32()?;
         let alias = rest.short()?;
@@ -80,12 +84,14 @@ fn entries(mut rest: Bytes<'_>) -> Option<Vec<JksEntry<'_>>> {
     (0..count).map(entry).collect()
 }
 
-/// A key, by Java's own cipher: digests of the password, each with the one before it, laid over the key.
+/// Decrypts a key with Java's proprietary cipher. The key is XORed with a keystream in which each block is
+/// the SHA-1 digest of the password and the previous block.
 fn decrypted(encrypted: &[u8], password: &str) -> Option<Vec<u8>> {
     // SEQUENCE { SEQUENCE { algorithm }, OCTET STRING }
     let [_algorithm, octets] = der::split(der::first(encrypted)?.content)?[..] else { return None };
     let (salt, data) = octets.content.split_first_chunk::<DIGEST>()?;
     let (data, sum) = data.split_last_chunk::<DIGEST>()?;
+
     let password = wide(password);
     let mut last = *salt;
     let mut plain = Vec::with_capacity(data.len());
@@ -93,10 +99,11 @@ fn decrypted(encrypted: &[u8], password: &str) -> Option<Vec<u8>> {
         last = sha1(&[&password, &last]);
         plain.extend(block.iter().zip(last).map(|(byte, over)| byte ^ over));
     }
+
     (sha1(&[&password, &plain]) == *sum).then_some(plain)
 }
 
-/// A password as the digests take it: two bytes for each character.
+/// JKS hashes passwords as UTF-16BE.
 fn wide(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
@@ -106,7 +113,7 @@ fn sha1(parts: &[&[u8]]) -> [u8; DIGEST] {
     sum.as_ref().try_into().unwrap_or_default()
 }
 
-/// What is left of the store.
+/// A cursor over the unread bytes of the keystore.
 struct Bytes<'a>(&'a [u8]);
 
 impl<'a> Bytes<'a> {
@@ -120,13 +127,13 @@ impl<'a> Bytes<'a> {
         Some(u32::from_be_bytes(self.take(4)?.try_into().ok()?))
     }
 
-    /// Bytes behind their length.
+    /// Reads bytes with a 32-bit length prefix.
     fn long(&mut self) -> Option<&'a [u8]> {
         let length = self.u32()?;
         self.take(usize::try_from(length).ok()?)
     }
 
-    /// A text behind its length in two bytes.
+    /// Reads a string with a 16-bit length prefix.
     fn short(&mut self) -> Option<&'a [u8]> {
         let length = u16::from_be_bytes(self.take(2)?.try_into().ok()?);
         self.take(length.into())

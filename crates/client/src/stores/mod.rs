@@ -174,6 +174,7 @@ qO1WQWWC9JVKdx0SiJYQtmiMu7elDyHcvkZyCZbk0O5KzC3L/EM87C63qnmt8Rg=
             pem::certificates(format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n").as_bytes())
         };
         let client_auth = |list| [0x30, 12, list, 10, 6, 8, 0x2B, 6, 1, 5, 5, 7, 3, 2];
+
         let expected = Ok(vec![certificate.clone()]);
         assert_eq!(read("TRUSTED CERTIFICATE", &client_auth(0x30)), expected);
         assert_eq!(read("X509 CERTIFICATE", &[]), expected);

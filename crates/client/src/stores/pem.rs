@@ -33,6 +33,7 @@ pub(super) fn keystore(bytes: &[u8], password: Option<&str>) -> Result<KeyEntry,
     if text.contains("4,ENCRYPTED") {
         return Err(StoreError::KeyEncryption);
     }
+
     let encrypted =
         Pem::iter_from_buffer(text.as_bytes()).flatten().find(|it| it.label == "ENCRYPTED PRIVATE KEY");
     let key = match encrypted {
@@ -70,6 +71,7 @@ fn decrypt(key: &[u8], password: Option<&str>) -> Result<Vec<u8>, StoreError> {
         }
         _ => return Err(StoreError::KeyEncryption),
     };
+
     decrypted.ok_or_else(|| StoreError::locked(password, "the key cannot be decrypted"))
 }
 

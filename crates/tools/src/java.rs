@@ -1,4 +1,4 @@
-//! How Java writes and reads the things that Kafka's tools show and take: numbers, times, patterns.
+//! Java-compatible formatting and parsing of numbers, times and regular expressions.
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
@@ -7,27 +7,28 @@ use ottla_config::JavaRegex;
 
 use crate::arguments::Usage;
 
-/// Milliseconds since 1970.
+/// The current time in milliseconds since the Unix epoch.
 pub fn now() -> i64 {
     Timestamp::now().as_millisecond()
 }
 
-/// `LeaderId` as a field of JSON: `leaderId`.
+/// Converts `LeaderId` to the JSON field name `leaderId`.
 pub fn field_name(name: &str) -> String {
     let mut letters = name.chars();
     letters.next().into_iter().flat_map(char::to_lowercase).chain(letters).collect()
 }
 
-/// As `Double.toString`: `1024.0`, `1.0E7`.
+/// Formats a number like `Double.toString`: `1024.0`, `1.0E7`.
 pub fn double(value: f64) -> String {
     if value == 0.0 || (1e-3..1e7).contains(&value.abs()) || !value.is_finite() {
         return format!("{value:?}").replace("inf", "Infinity");
     }
+
     let text = format!("{value:E}");
     if text.contains('.') { text } else { text.replace('E', ".0E") }
 }
 
-/// A time in this machine's zone, by a pattern of `SimpleDateFormat`.
+/// Formats a time in the local time zone with a `SimpleDateFormat` pattern.
 pub fn date(millis: i64, pattern: &str) -> String {
     let time = Timestamp::from_millisecond(millis).unwrap_or(Timestamp::MAX).to_zoned(TimeZone::system());
     time.strftime(&strftime(pattern)).to_string()
@@ -44,6 +45,7 @@ fn strftime(pattern: &str) -> String {
         (Some('X'), _) => "%:z".to_owned(),
         _ => String::from_iter(run).replace('%', "%%"),
     };
+
     let part = |(at, part): (usize, &str)| match at % 2 {
         0 => part.chars().collect::<Vec<_>>().chunk_by(char::eq).map(field).collect(),
         _ => part.replace('%', "%%"),
@@ -51,7 +53,7 @@ fn strftime(pattern: &str) -> String {
     pattern.split('\'').enumerate().map(part).collect()
 }
 
-/// Reads `2026-01-31T12:00:00.000`, which is UTC unless an offset follows.
+/// Parses `2026-01-31T12:00:00.000`, which is UTC unless an offset follows.
 pub fn instant(text: &str) -> Result<i64, Usage> {
     let in_utc = |_| text.parse::<DateTime>().and_then(|time| TimeZone::UTC.to_timestamp(time));
     let time = text.parse::<Timestamp>().or_else(in_utc);
@@ -59,7 +61,7 @@ pub fn instant(text: &str) -> Result<i64, Usage> {
         .map_err(|_| Usage(format!("{text} is not a valid time, such as 2026-01-31T12:00:00.000")))
 }
 
-/// Reads `P1DT2H`, and returns the time so long ago.
+/// Parses a duration such as `P1DT2H`, and subtracts it from the current time.
 pub fn ago(text: &str) -> Result<i64, Usage> {
     let duration =
         text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
@@ -68,12 +70,12 @@ pub fn ago(text: &str) -> Result<i64, Usage> {
         .map_err(|_| Usage(format!("{text} is not a valid duration, such as P1DT2H30M")))
 }
 
-/// A pattern that must match a whole name.
+/// Compiles a pattern that must match a whole name.
 pub fn pattern(text: &str) -> Result<JavaRegex, Usage> {
     JavaRegex::new(text).map_err(|error| Usage(error.to_string()))
 }
 
-/// A pattern of topics, in which a comma means "or".
+/// Compiles a topic pattern, in which a comma means "or".
 pub fn topic_pattern(text: &str) -> Result<JavaRegex, Usage> {
     pattern(text.replace(',', "|").replace(' ', "").trim_matches(['"', '\'']))
 }

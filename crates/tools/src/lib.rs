@@ -1,8 +1,8 @@
-//! Kafka's command line tools. The name under which the program is called chooses the tool, or
-//! else its first argument does.
+//! Kafka's command line tools in one binary. The executable name selects the tool, or else the first
+//! argument.
 //!
-//! A file of `commands` holds a tool's options and what it prints. It asks the cluster through `client`;
-//! `producer` and `consumer` rest on that, too.
+//! Each module in `commands` defines a tool's options and output. Requests go through `client`, on which
+//! `producer` and `consumer` are also built.
 
 mod arguments;
 mod client;
@@ -23,19 +23,21 @@ use std::process::ExitCode;
 use commands::TOOLS;
 use output::Output;
 
-/// Runs the tool after which the program is called. `None` if its name is that of no tool, nor `ottla-tools`.
+/// Runs the tool that the executable name selects. Returns `None` if that name is neither a tool nor
+/// `ottla-tools`.
 pub fn run_as_called() -> Option<ExitCode> {
     let called = std::env::args_os().next()?;
     (tool_named(&called).is_some() || Path::new(&called).ends_with("ottla-tools")).then(run)
 }
 
-/// Runs the tool that the program's name or its first argument names.
+/// Runs the tool that the executable name or the first argument selects.
 pub fn run() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().collect();
     let called = (0..2).find_map(|at| Some((tool_named(words.get(at)?)?, words.get(at + 1..)?)));
     if let Some(((name, run), arguments)) = called {
         return run(name, arguments);
     }
+
     match words.get(1).and_then(|word| word.to_str()) {
         Some("--version" | "-V") => Output::Text.text(concat!("ottla-tools ", env!("CARGO_PKG_VERSION"))),
         Some("--list") => TOOLS.iter().for_each(|(name, _)| Output::Text.text(name)),

@@ -1,4 +1,4 @@
-//! What a tool prints: Kafka's text, or JSON.
+//! Tool output, as Kafka-compatible text or as JSON.
 
 use std::fmt::Display;
 use std::io::{self, Write as _};
@@ -8,9 +8,9 @@ use serde_json::Value;
 /// The format of standard output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Output {
-    /// As Kafka's tools print it.
+    /// The same text as Kafka's tools.
     Text,
-    /// One object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -21,26 +21,27 @@ impl Output {
         self.text(text);
     }
 
-    /// Prints a line that JSON has no use for, such as the head of a table.
+    /// Prints a line in text mode only, such as a table header.
     pub fn text(self, line: impl Display) {
         self.unended(format_args!("{line}\n"));
     }
 
-    /// As [`Output::text`], without the end of the line.
+    /// Like [`Output::text`], without the newline.
     pub fn unended(self, text: impl Display) {
         if self == Self::Text {
             print(text);
         }
     }
 
-    /// Prints an object that the text has no line for.
+    /// Prints an object in JSON mode only.
     pub fn json(self, json: &Value) {
         if self == Self::Json {
             print(format_args!("{json}\n"));
         }
     }
 
-    /// Prints a warning. Kafka has these on standard output, where they would spoil JSON.
+    /// Prints a warning to standard output, as Kafka does. JSON mode uses standard error to keep the output
+    /// valid.
     pub fn warning(self, line: impl Display) {
         match self {
             Self::Text => self.text(line),
@@ -48,7 +49,7 @@ impl Output {
         }
     }
 
-    /// Warns of an option in the words that scripts know to skip.
+    /// Warns about a deprecated option in Kafka's exact wording, which scripts filter out.
     pub fn deprecated(self, opening: &str, old: &str, tense: &str, new: &str) {
         self.warning(format!(
             "{opening} --{old} {tense} deprecated and will be removed in a future version. Use --{new} instead."
@@ -56,34 +57,34 @@ impl Output {
     }
 }
 
-/// A reader that has left, as `head` does, is no reason to stop half-way through a change.
+/// Ignores write errors: a closed pipe, as with `head`, must not abort a change halfway.
 fn print(text: impl Display) {
     let mut out = io::stdout().lock();
     let _ = write!(out, "{text}").and_then(|()| out.flush());
 }
 
-/// The items with a separator between them.
+/// Joins the items with a separator.
 pub fn joined<T: Display>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
 }
 
-/// The value, or what stands for one that is absent.
+/// Formats the value, or returns the placeholder `absent`.
 pub fn or(value: Option<impl Display>, absent: &str) -> String {
     value.map_or_else(|| absent.to_owned(), |value| value.to_string())
 }
 
-/// Cells, each padded to its width, with a blank between them. Cells beyond the widths are not padded.
+/// Pads each cell to its width and joins the cells with spaces. Cells without a width are not padded.
 pub fn row<T: Display>(cells: impl IntoIterator<Item = T>, widths: &[usize]) -> String {
     let widths = widths.iter().copied().chain(std::iter::repeat(0));
     joined(cells.into_iter().zip(widths).map(|(cell, width)| format!("{:<width$}", cell.to_string())), " ")
 }
 
-/// The width of the longest cell, or `least`.
+/// The width of the longest cell, but at least `min`.
 pub fn width<T: AsRef<str>>(cells: impl IntoIterator<Item = T>, least: usize) -> usize {
     cells.into_iter().map(|cell| cell.as_ref().chars().count()).fold(least, usize::max)
 }
 
-/// An `s`, unless there is one of the thing.
+/// The plural suffix for `count`.
 pub fn plural(count: usize) -> &'static str {
     if count == 1 { "" } else { "s" }
 }

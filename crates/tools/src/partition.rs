@@ -1,4 +1,4 @@
-//! A partition's name, and the shape in which requests list partitions.
+//! Topic partitions, and helpers that group them by topic for requests.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,17 +11,17 @@ use serde_json::{Value, json};
 pub struct TopicPartition {
     /// The topic's name.
     pub topic: Str,
-    /// The partition's number.
+    /// The partition index.
     pub partition: i32,
 }
 
 impl TopicPartition {
-    /// The partition with this number.
+    /// Creates a topic partition.
     pub fn new(topic: &Str, partition: i32) -> Self {
         Self { topic: topic.clone(), partition }
     }
 
-    /// An object with `topic` and `partition`, and the fields of `more`.
+    /// Adds the `topic` and `partition` fields to a JSON object.
     pub fn with(&self, mut more: Value) -> Value {
         if let Some(fields) = more.as_object_mut() {
             fields.insert("topic".to_owned(), json!(&*self.topic));
@@ -37,7 +37,7 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// Gathers the entries of partitions under their topics.
+/// Groups per-partition entries by topic.
 pub fn by_topic<'a, P, T>(
     entries: impl IntoIterator<Item = (&'a TopicPartition, P)>,
     topic: impl Fn(Str, Vec<P>) -> T,
@@ -49,7 +49,7 @@ pub fn by_topic<'a, P, T>(
     topics.into_iter().map(|(name, entries)| topic(name.clone(), entries)).collect()
 }
 
-/// As [`by_topic`], where the entry of a partition is its number.
+/// Like [`by_topic`], with the partition indexes as entries.
 pub fn numbers_by_topic<'a, T>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
     topic: impl Fn(Str, Vec<i32>) -> T,

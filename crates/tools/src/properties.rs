@@ -1,4 +1,4 @@
-//! Properties of a client, from a file and from the command line, and other files that users hand over.
+//! Client properties from files and the command line, and readers for other user-provided files.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,29 +7,29 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
-/// Why a file or a property cannot be used.
+/// An unreadable or invalid file, or an invalid property.
 #[derive(Debug, thiserror::Error)]
 pub enum PropertyError {
-    /// A file.
+    /// A file cannot be read or parsed.
     #[error("{path}: {reason}")]
     File {
-        /// Its path.
+        /// The file's path.
         path: String,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
-    /// A property. The message never holds its value, which may be a password.
+    /// An invalid property. The message never contains the value, which may be a password.
     #[error("{key} {reason}")]
     Value {
-        /// Its key.
+        /// The property name.
         key: String,
-        /// What is wrong with it.
+        /// The cause.
         reason: String,
     },
 }
 
 impl PropertyError {
-    /// A complaint about a key.
+    /// Creates an error for an invalid property.
     pub fn value(key: &str, reason: impl ToString) -> Self {
         Self::Value { key: key.to_owned(), reason: reason.to_string() }
     }
@@ -39,19 +39,19 @@ impl PropertyError {
     }
 }
 
-/// Keys with their values.
+/// Java-style properties.
 #[derive(Clone, Default)]
 pub struct Properties(pub BTreeMap<String, String>);
 
 impl Properties {
-    /// Those of a file; none without one.
+    /// Loads a properties file. Returns empty properties if `path` is `None`.
     pub fn of_file(path: Option<&Path>) -> Result<Self, PropertyError> {
         let Some(path) = path else { return Ok(Self::default()) };
         let found = ottla_log::properties::parse(&read(path)?).map_err(|it| PropertyError::file(path, it))?;
         Ok(Self(found.into_iter().map(|it| (it.key, it.value)).collect()))
     }
 
-    /// Adds `KEY=VALUE`s, which override what is there.
+    /// Adds `KEY=VALUE` pairs, overriding existing values.
     #[must_use]
     pub fn with<'a>(mut self, pairs: impl IntoIterator<Item = &'a String>) -> Self {
         for pair in pairs {
@@ -76,38 +76,39 @@ impl Properties {
         value.into_iter().for_each(|value| self.set(key, value));
     }
 
-    /// A value as it was written.
+    /// Returns a value without trimming it.
     pub fn raw(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(String::as_str)
     }
 
-    /// A value without blanks around it; `None` if nothing is left.
+    /// Returns the trimmed value, or `None` if it is unset or blank.
     pub fn text(&self, key: &str) -> Option<&str> {
         self.raw(key).map(str::trim).filter(|text| !text.is_empty())
     }
 
-    /// The items of a value with commas.
+    /// Splits a comma-separated value.
     pub fn list(&self, key: &str) -> impl Iterator<Item = &str> {
         self.raw(key).unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty())
     }
 
-    /// A number, `true` or `false`.
+    /// Parses a number or a boolean.
     pub fn get<T: FromStr>(&self, key: &str, default: T) -> Result<T, PropertyError> {
         let expected = match std::any::type_name::<T>() {
             "bool" => "must be true or false",
             unsigned if unsigned.starts_with('u') => "must be a whole number, not negative and not too large",
             _ => "must be a whole number that is not too large",
         };
+
         let wrong = |_| PropertyError::value(key, expected);
         self.text(key).map_or(Ok(default), |text| text.to_lowercase().parse().map_err(wrong))
     }
 
-    /// A time in milliseconds. Times beyond 24 days count as 24 days.
+    /// Parses a duration in milliseconds, capped at `i32::MAX` (about 24 days).
     pub fn millis(&self, key: &str, default: u64) -> Result<Duration, PropertyError> {
         Ok(Duration::from_millis(self.get(key, default)?.min(i32::MAX.unsigned_abs().into())))
     }
 
-    /// The meaning of one of some words. The first is the default.
+    /// Parses an enumerated value, ignoring case. The first choice is the default.
     pub fn choice<T: Copy>(&self, key: &str, choices: &[(&str, T)]) -> Result<T, PropertyError> {
         let is_chosen = |word: &str| self.text(key).is_none_or(|text| text.eq_ignore_ascii_case(word));
         choices.iter().find(|(word, _)| is_chosen(word)).map(|(_, meaning)| *meaning).ok_or_else(|| {
@@ -117,23 +118,24 @@ impl Properties {
     }
 }
 
-/// The bytes of a file.
+/// Reads a file. Errors include the path.
 pub fn read(path: &Path) -> Result<Vec<u8>, PropertyError> {
     std::fs::read(path).map_err(|error| PropertyError::file(path, error))
 }
 
-/// The text of a file, without a byte order mark.
+/// Reads a text file, and strips the byte order mark.
 pub fn read_text(path: &Path) -> Result<String, PropertyError> {
     Ok(ottla_log::properties::decoded(&read(path)?).trim_start_matches('\u{feff}').to_owned())
 }
 
-/// A file with JSON, in version 1 of its format.
+/// Reads a JSON file. Its `version` field must be 1, if present.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, PropertyError> {
     let wrong = |error| PropertyError::file(path, error);
     let json: serde_json::Value = parse_json(&read_text(path)?).map_err(wrong)?;
     if json.get("version").is_some_and(|version| version != 1) {
         return Err(PropertyError::file(path, "\"version\" must be 1"));
     }
+
     serde_json::from_value(json).map_err(wrong)
 }
 
@@ -157,6 +159,7 @@ mod tests {
         let properties =
             Properties::default().with(&["linger.ms=hunter2".to_owned(), "acks= ALL ".to_owned()]);
         assert_eq!(properties.choice("acks", &[("1", 1), ("all", -1)]).unwrap(), -1);
+
         let said = properties.millis("linger.ms", 5).unwrap_err().to_string();
         assert!(said.starts_with("linger.ms must be") && !said.contains("hunter2"), "{said}");
     }

@@ -1,10 +1,10 @@
-//! Ctrl-C and `kill` end a producer or a consumer in order.
+//! Graceful shutdown of producers and consumers on SIGINT and SIGTERM.
 
 use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The tool was told to stop, and has. Holds its exit code, which is that of a JVM.
+/// The tool was stopped by a signal. Contains the exit code that a JVM would return.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error("interrupted")]
 pub struct Interrupted(pub u8);
@@ -16,12 +16,12 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// From now on these signals do not end the process by themselves.
+    /// Installs the handlers, so that the signals no longer terminate the process.
     pub fn catch() -> io::Result<Self> {
         Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
     }
 
-    /// Runs a future until it ends or a signal comes.
+    /// Runs a future until it completes or a signal arrives.
     pub async fn unless<T>(&mut self, work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
         tokio::select! {
             biased;

@@ -1,4 +1,4 @@
-//! A member of a consumer group (KIP-848). The coordinator assigns, and partitions come and go one by one.
+//! Group membership with the consumer protocol (KIP-848): server-side assignment and incremental rebalances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,18 +13,18 @@ use crate::client::{Client, Result, check};
 use crate::partition::{TopicPartition, numbers_by_topic};
 use crate::properties::{Properties, PropertyError};
 
-/// The epochs with which a member joins, leaves, and leaves as a static member that will return.
+/// Special member epochs: to join, to leave, and to leave temporarily as a static member.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 const AWAY: i32 = -2;
 
-/// What a member of the consumer protocol knows beside its id and its epoch.
+/// The member state that is specific to the consumer protocol.
 #[derive(Default)]
 pub struct Incremental {
     assignor: Option<Str>,
-    /// What the coordinator has last told it to read.
+    /// The latest assignment from the coordinator.
     told: BTreeSet<TopicPartition>,
-    /// The coordinator names topics by their ids.
+    /// The coordinator identifies topics by ID.
     topic_ids: BTreeMap<Str, Uuid>,
 }
 
@@ -36,8 +36,8 @@ impl Incremental {
         Ok(is_chosen.then(|| Self { assignor, ..Self::default() }))
     }
 
-    /// Sends all that the coordinator may want to know, so that no lost answer matters. Returns the pause
-    /// before the next heartbeat.
+    /// Always sends the full member state, so that a lost response does no harm. Returns the heartbeat
+    /// interval.
     async fn heartbeat(
         &mut self,
         member: &mut Member,
@@ -56,9 +56,11 @@ impl Incremental {
             topic_partitions: Some(numbers_by_topic(reads, owned)),
             ..request(member, member.generation.max(JOIN))
         };
+
         let answer = client.ask_coordinator(&member.group, &request, |it| it.error_code).await?;
         check(answer.error_code, answer.error_message.as_ref())?;
         member.generation = answer.member_epoch;
+
         let topics = answer.assignment.unwrap_or_default().topic_partitions;
         if topics.iter().any(|topic| self.name_of(topic.topic_id).is_none()) {
             self.topic_ids.extend(client.all_topics().await?.into_iter().map(|it| (it.name, it.id)));
@@ -66,6 +68,7 @@ impl Incremental {
         let named = topics.iter().filter_map(|it| Some((self.name_of(it.topic_id)?, &it.partitions)));
         self.told =
             named.flat_map(|(name, all)| all.iter().map(|it| TopicPartition::new(name, *it))).collect();
+
         Ok(Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into()))
     }
 
@@ -74,7 +77,7 @@ impl Incremental {
     }
 }
 
-/// Leaves the group. The partitions of a static member wait for its successor.
+/// Leaves the group. A static member's partitions stay reserved for its next instance.
 pub async fn leave(member: &Member, client: &Client) -> Result<()> {
     if member.generation > JOIN {
         let request = request(member, if member.instance_id.is_some() { AWAY } else { LEAVE });
@@ -91,12 +94,12 @@ fn request(member: &Member, member_epoch: i32) -> ConsumerGroupHeartbeatRequest 
 }
 
 impl Consumer {
-    /// As [`Consumer::poll`].
+    /// Implements [`Consumer::poll`] for the consumer protocol.
     pub(super) async fn poll_incrementally(&mut self) -> anyhow::Result<Option<Rebalance>> {
         match self.follow_coordinator().await {
             Ok(None) => self.fetcher.fetch(self.heartbeat.due).await.map(|()| None),
             Err(error) if is_outdated(&error) => {
-                // It is fenced, so it can commit nothing. It joins again without partitions.
+                // A fenced member cannot commit. It rejoins without partitions.
                 self.member.iter_mut().for_each(|member| member.generation = JOIN);
                 self.incremental.iter_mut().for_each(|it| it.told.clear());
                 Ok(Some(Rebalance::Revoked(self.read_only(&BTreeSet::new(), &BTreeMap::new()))))
@@ -105,7 +108,7 @@ impl Consumer {
         }
     }
 
-    /// Does what is due for the group, and then gives up or takes up partitions as it was told.
+    /// Runs the periodic tasks that are due, then revokes or adds partitions to match the target assignment.
     async fn follow_coordinator(&mut self) -> Result<Option<Rebalance>> {
         if self.joined.is_none() || self.survey.is_due() {
             (self.joined, self.heartbeat) = (Some(self.topics().await?), Chore::new(Duration::ZERO));
@@ -113,6 +116,7 @@ impl Consumer {
         if self.auto_commit.as_mut().is_some_and(Chore::is_due) {
             self.commit().await?;
         }
+
         let reads: Vec<_> = self.fetcher.partitions().cloned().collect();
         let Some((member, incremental)) = self.member.as_mut().zip(self.incremental.as_mut()) else {
             return Ok(None);
@@ -121,6 +125,7 @@ impl Consumer {
             let topics = self.joined.clone().unwrap_or_default();
             self.heartbeat = Chore::new(incremental.heartbeat(member, &self.client, topics, &reads).await?);
         }
+
         let group = member.group.clone();
         let told = incremental.told.clone();
         if reads.iter().any(|it| !told.contains(it)) {
@@ -130,18 +135,20 @@ impl Consumer {
             let kept = reads.into_iter().filter(|it| told.contains(it)).collect();
             return Ok(Some(Rebalance::Revoked(self.read_only(&kept, &BTreeMap::new()))));
         }
+
         let new: Vec<_> = told.iter().filter(|it| !reads.contains(it)).cloned().collect();
         if new.is_empty() {
             return Ok(None);
         }
+
         let committed =
             self.client.committed(&group).await?.into_iter().map(|(it, at)| (it, at.offset)).collect();
         self.read_only(&told, &committed);
         Ok(Some(Rebalance::Assigned(new)))
     }
 
-    /// Reads `wanted` from now on, and says so with the next poll. Those that it has keep their place.
-    /// Returns those that it has given up.
+    /// Switches to the `target` partitions, which the next poll reports in a heartbeat. Retained partitions
+    /// keep their position. Returns the revoked partitions.
     fn read_only(
         &mut self,
         wanted: &BTreeSet<TopicPartition>,
@@ -150,6 +157,7 @@ impl Consumer {
         let reached = self.fetcher.offsets();
         let given_up = self.fetcher.partitions().filter(|it| !wanted.contains(it));
         let given_up = given_up.cloned().collect();
+
         let position =
             |it| reached.get(it).or(committed.get(it)).map_or(Position::Reset, |at| Position::Offset(*at));
         self.fetcher.assign(wanted.iter().map(|it| (it.clone(), position(it))).collect());

@@ -1,4 +1,4 @@
-//! A member of a group, and what it says in the classic protocol.
+//! A group member's identity, and its requests in the classic group protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,24 +19,25 @@ use crate::client::{Client, ClientError, Result, assigned, check, versioned};
 use crate::partition::{TopicPartition, numbers_by_topic};
 use crate::properties::{Properties, PropertyError};
 
-/// The size of each topic.
+/// The partition count of each topic.
 pub type Sizes = BTreeMap<Str, usize>;
 
-/// A member, in a generation or between two.
+/// The state of a consumer group member.
 pub struct Member {
     pub group: Str,
     pub id: Str,
     pub instance_id: Option<Str>,
-    /// In the consumer protocol, its epoch.
+    /// The generation, or the member epoch in the consumer protocol.
     pub generation: i32,
     assignors: Vec<Assignor>,
     session_timeout_ms: i32,
     pub rebalance_timeout: Duration,
-    /// The topics that this member has divided as the leader. It asks for a rebalance when they change.
+    /// The topics and partition counts that this member used for the assignment as group leader. A change
+    /// triggers a rebalance.
     pub divided: Option<(Vec<Str>, Sizes)>,
 }
 
-/// Whether the group has gone on without this member's generation.
+/// Whether the error means that the member's generation or epoch is stale, so that it must rejoin.
 pub fn is_outdated(error: &ClientError) -> bool {
     [
         ErrorCode::RebalanceInProgress,
@@ -49,7 +50,7 @@ pub fn is_outdated(error: &ClientError) -> bool {
     .any(|code| error.is(code))
 }
 
-/// The sizes of those of these topics that exist.
+/// Fetches the partition counts. Skips topics that do not exist.
 pub async fn sizes(client: &Client, topics: &[Str], create: bool) -> Result<Sizes> {
     let mut sizes = Sizes::new();
     for (name, found) in client.metadata(Some(topics), create).await? {
@@ -67,7 +68,7 @@ fn framed(message: &impl Message) -> Result<Bytes> {
 }
 
 impl Member {
-    /// One that has not joined yet.
+    /// Creates a member that has not joined yet.
     pub fn new(properties: &Properties) -> Result<Self, PropertyError> {
         let key = "partition.assignment.strategy";
         let assignors: Vec<_> = properties
@@ -79,6 +80,7 @@ impl Member {
         if assignors.is_empty() {
             return Err(PropertyError::value(key, "must name RangeAssignor or RoundRobinAssignor"));
         }
+
         Ok(Self {
             group: properties.text("group.id").ok_or(PropertyError::value("group.id", "is not set"))?.into(),
             id: Str::new(),
@@ -91,7 +93,7 @@ impl Member {
         })
     }
 
-    /// Joins until a generation stands. Returns this member's partitions.
+    /// Joins the group, retrying until a rebalance completes. Returns this member's assignment.
     pub async fn join(&mut self, client: &Client, topics: &[Str]) -> Result<Vec<TopicPartition>> {
         loop {
             let coordinator = client.coordinator(&self.group).await?.address();
@@ -130,12 +132,14 @@ impl Member {
             protocols: self.assignors.iter().map(protocol).collect(),
             ..Default::default()
         };
+
         let joined = client.call(coordinator, &request, self.rebalance_timeout).await?;
         if !joined.member_id.is_empty() {
             self.id = joined.member_id.clone();
         }
         check(joined.error_code, None)?;
         (self.generation, self.divided) = (joined.generation_id, None);
+
         let request = SyncGroupRequest {
             group_id: request.group_id,
             generation_id: self.generation,
@@ -150,6 +154,7 @@ impl Member {
             },
             ..Default::default()
         };
+
         let synced = client.call(coordinator, &request, self.rebalance_timeout).await?;
         Ok(check(synced.error_code, None).map(|()| assigned(synced.assignment))?)
     }
@@ -159,18 +164,22 @@ impl Member {
         client: &Client,
         mut joined: JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>> {
-        // Static members first, so that they keep their partitions under a new id.
+        // Sort static members first, by instance ID, so that they keep their partitions when their member ID
+        // changes.
         joined.members.sort_by_key(|it| {
             (it.group_instance_id.is_none(), it.group_instance_id.clone(), it.member_id.clone())
         });
+
         let read =
             joined.members.iter().map(|it| versioned::<ConsumerProtocolSubscription>(it.metadata.clone()));
         let subscriptions: Vec<_> = read.map(|it| it.unwrap_or_default().topics).collect();
         let topics = Vec::from_iter(subscriptions.iter().flatten().cloned().collect::<BTreeSet<_>>());
         let sizes = sizes(client, &topics, false).await?;
+
         let assignor = self.assignors.iter().find(|it| joined.protocol_name.as_deref() == Some(it.name()));
         let shares = assignor.filter(|_| !joined.skip_assignment).map(|it| it.assign(&subscriptions, &sizes));
         self.divided = Some((topics, sizes));
+
         let topic = |topic, partitions| consumer_protocol_assignment::TopicPartition { topic, partitions };
         let assignments =
             joined.members.into_iter().zip(shares.unwrap_or_default()).map(|(member, share)| {
@@ -187,7 +196,7 @@ impl Member {
         assignments.collect()
     }
 
-    /// Fails as [`is_outdated`] says when the member has to join again.
+    /// Sends a heartbeat. The member must rejoin if [`is_outdated`] matches the error.
     pub async fn heartbeat(&self, client: &Client) -> Result<()> {
         let group_id = self.group.clone();
         let member_id = self.id.clone();
@@ -202,7 +211,7 @@ impl Member {
         Ok(check(client.ask_coordinator(&self.group, &request, |it| it.error_code).await?.error_code, None)?)
     }
 
-    /// Commits in this generation.
+    /// Commits offsets with the current generation.
     pub async fn commit(&self, client: &Client, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
         let group_id = self.group.clone();
         let member_id = self.id.clone();
@@ -217,7 +226,7 @@ impl Member {
         client.commit(who, offsets).await
     }
 
-    /// A static member stays, so that its successor finds its partitions.
+    /// Leaves the group, unless the member is static: its next instance must get the same partitions.
     pub async fn leave(&self, client: &Client) -> Result<()> {
         if self.instance_id.is_none() && !self.id.is_empty() {
             let members = vec![MemberIdentity { member_id: self.id.clone(), ..Default::default() }];

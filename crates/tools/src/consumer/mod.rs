@@ -1,7 +1,7 @@
-//! Reads records: one partition, or this member's share of a group's topics.
+//! A consumer that reads one partition, or its assignment in a consumer group.
 //!
-//! The consumer has no task of its own. Its caller takes the records that have arrived and polls for more;
-//! heartbeats and commits happen in the poll. What the caller has taken counts as read.
+//! The consumer has no background task. The caller drains the buffered records and polls for more. Heartbeats
+//! and commits run inside the poll. A record counts as consumed once it is returned to the caller.
 
 mod assignor;
 mod batches;
@@ -30,25 +30,25 @@ use incremental::Incremental;
 use member::{Member, is_outdated, sizes};
 pub use share::{Acknowledged, ShareConsumer, Verdict};
 
-/// What a consumer reads.
+/// The topics or the partition to consume.
 pub enum Subscription {
-    /// This partition from there on, without a group.
+    /// One partition from a start position, without a group.
     Partition(TopicPartition, Position),
-    /// Its share of this topic.
+    /// One topic, as a group member.
     Topic(Str),
-    /// Its share of the topics that match.
+    /// All matching topics, as a group member.
     Pattern(JavaRegex),
 }
 
-/// A change of the partitions that a consumer reads.
+/// A change of the consumer's assignment.
 pub enum Rebalance {
-    /// It has lost these.
+    /// The partitions that were revoked.
     Revoked(Vec<TopicPartition>),
-    /// It has got these.
+    /// The partitions that were assigned.
     Assigned(Vec<TopicPartition>),
 }
 
-/// Something that is done again and again.
+/// The schedule of a periodic task.
 struct Chore {
     every: Duration,
     due: Instant,
@@ -59,7 +59,7 @@ impl Chore {
         Self { every, due: Instant::now() + every }
     }
 
-    /// If so, it is due next after its pause.
+    /// Returns whether the task is due, and if so restarts the interval.
     fn is_due(&mut self) -> bool {
         let is_due = self.due <= Instant::now();
         if is_due {
@@ -69,7 +69,7 @@ impl Chore {
     }
 }
 
-/// An id for a member that chooses its own. Not from aws-lc, whose first random number takes 45 ms to seed.
+/// Generates a member ID. Avoids aws-lc, whose random number generator takes 45 ms to seed.
 fn member_id() -> Str {
     let [high, low] = [0, 1].map(|half: u8| u128::from(RandomState::new().hash_one(half)));
     Uuid::from_bytes(((high << 64) | low).to_be_bytes()).to_string().into()
@@ -81,19 +81,19 @@ pub struct Consumer {
     fetcher: Fetcher,
     subscription: Subscription,
     member: Option<Member>,
-    /// Set if the member speaks the consumer protocol.
+    /// Set if the member uses the consumer protocol (KIP-848).
     incremental: Option<Incremental>,
-    /// The topics with which the member has joined; `None` while it has to join.
+    /// The subscribed topics at the last join. `None` if the member must join or rejoin.
     joined: Option<Vec<Str>>,
     creates_topics: bool,
     heartbeat: Chore,
     auto_commit: Option<Chore>,
-    /// Looks for new topics and partitions.
+    /// Schedules the check for new topics and partitions.
     survey: Chore,
 }
 
 impl Consumer {
-    /// A consumer that has not connected yet.
+    /// Creates a consumer, which connects on the first poll.
     pub fn new(properties: &Properties, subscription: Subscription) -> anyhow::Result<Self> {
         let client = Rc::new(Client::new(properties)?);
         let mut fetcher = Fetcher::new(Rc::clone(&client), properties)?;
@@ -104,10 +104,12 @@ impl Consumer {
             }
             _ => Some(Member::new(properties)?),
         };
+
         let incremental = Incremental::new(properties)?.filter(|_| member.is_some());
         if let Some(member) = member.as_mut().filter(|_| incremental.is_some()) {
             member.id = member_id();
         }
+
         let commits = Chore::new(properties.millis("auto.commit.interval.ms", 5000)?);
         Ok(Self {
             client,
@@ -123,13 +125,13 @@ impl Consumer {
         })
     }
 
-    /// The next record that has arrived.
+    /// Returns the next buffered record.
     pub fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
         self.fetcher.next()
     }
 
-    /// Waits until records may have arrived, or the partitions change. After a call that is dropped the
-    /// consumer can only be closed.
+    /// Waits until records may be available or the assignment changes. Not cancel safe: after cancellation,
+    /// the consumer can only be closed.
     pub async fn poll(&mut self) -> anyhow::Result<Option<Rebalance>> {
         if self.incremental.is_some() {
             return self.poll_incrementally().await;
@@ -137,6 +139,7 @@ impl Consumer {
         if self.member.is_some() && self.joined.is_none() {
             return Ok(Some(Rebalance::Assigned(self.join().await?)));
         }
+
         match self.attend().await {
             Ok(true) => self.fetcher.fetch(self.heartbeat.due).await.map(|()| None),
             Err(error) if !is_outdated(&error) => Err(error.into()),
@@ -144,7 +147,7 @@ impl Consumer {
         }
     }
 
-    /// Commits what was read.
+    /// Commits the current positions.
     pub async fn commit(&self) -> Result<()> {
         let offsets = self.fetcher.offsets();
         match &self.member {
@@ -153,7 +156,7 @@ impl Consumer {
         }
     }
 
-    /// Commits where that is automatic, and leaves the group. Returns the partitions that it had.
+    /// Commits if auto-commit is enabled, and leaves the group. Returns the revoked partitions.
     pub async fn close(mut self, patience: Duration) -> anyhow::Result<Vec<TopicPartition>> {
         let closing = async {
             let revoked = self.revoke().await?;
@@ -166,6 +169,7 @@ impl Consumer {
             }
             Ok(revoked)
         };
+
         let closed = tokio::time::timeout(patience, closing).await;
         self.fetcher.close().await;
         closed.map_err(|_| {
@@ -176,7 +180,8 @@ impl Consumer {
         })?
     }
 
-    /// Does what is due for the group. Returns whether this generation still fits the topics.
+    /// Sends heartbeats and auto-commits when due. Returns false if the topics have changed, which requires a
+    /// rebalance.
     async fn attend(&mut self) -> Result<bool> {
         let beats = self.heartbeat.is_due();
         let Some(member) = &self.member else { return Ok(true) };
@@ -186,11 +191,13 @@ impl Consumer {
         if self.auto_commit.as_mut().is_some_and(Chore::is_due) {
             self.commit().await?;
         }
-        // A member without partitions may be waiting for its topic to be made.
+
+        // A member without partitions may be waiting for its topic to be created.
         let is_waiting = beats && self.fetcher.partitions().next().is_none();
         if !self.survey.is_due() && !is_waiting {
             return Ok(true);
         }
+
         let is_resized = match &member.divided {
             Some((topics, divided)) => sizes(&self.client, topics, false).await? != *divided,
             None => false,
@@ -216,6 +223,7 @@ impl Consumer {
         let topics = self.topics().await?;
         let Some(member) = &mut self.member else { return Ok(Vec::new()) };
         let assigned = member.join(&self.client, &topics).await?;
+
         let committed = self.client.committed(&member.group).await?;
         let position =
             |it| committed.get(it).map_or(Position::Reset, |committed| Position::Offset(committed.offset));
@@ -226,9 +234,10 @@ impl Consumer {
 
     async fn revoke(&mut self) -> Result<Vec<TopicPartition>> {
         if self.auto_commit.is_some() {
-            // Whoever gets the partitions reads these records again.
+            // If the generation is stale, the next owner of the partitions consumes these records again.
             self.commit().await.or_else(|error| if is_outdated(&error) { Ok(()) } else { Err(error) })?;
         }
+
         let revoked = self.fetcher.partitions().cloned().collect();
         self.fetcher.assign(BTreeMap::new());
         self.joined = None;

@@ -60,15 +60,18 @@ impl ConsumerSession {
         if self.is_in_flight || self.offsets.is_empty() {
             return None;
         }
+
         self.is_in_flight = true;
         let changed = take(&mut self.changed);
         let is_full = self.epoch == 0;
         let mut named: Vec<_> =
             if is_full { self.offsets.keys().collect() } else { changed.iter().collect() };
+
         // A broker without a free session fills each response in request order, so that order rotates.
         self.full_requests += usize::from(is_full);
         let first = self.full_requests % named.len().max(1);
         named.rotate_left(first);
+
         let entries = named.iter().filter_map(|it| {
             let partition = it.partition;
             let fetch_offset = self.offset(it)?;
@@ -78,12 +81,14 @@ impl ConsumerSession {
             by_topic(entries, |topic, partitions| FetchTopic { topic, partitions, ..Default::default() });
         let first = self.full_requests % topics.len().max(1);
         topics.rotate_left(first);
+
         let removed = named.into_iter().filter(|it| self.offset(it).is_none());
         let forgotten_topics_data = numbers_by_topic(removed, |topic, partitions| ForgottenTopic {
             topic,
             partitions,
             ..Default::default()
         });
+
         let session_id = self.id;
         let session_epoch = self.epoch;
         Some(FetchRequest { session_id, session_epoch, topics, forgotten_topics_data, ..template.clone() })
@@ -122,13 +127,16 @@ mod tests {
         let mut session = with_three_partitions();
         assert_eq!(next(&mut session), (0, 0, vec![1, 2, 0], vec![]));
         assert!(session.request(&FetchRequest::default(), 1).is_none(), "one is in flight");
+
         session.advance(7);
         session.seek(&partition(0), 0);
         session.seek(&partition(1), 5);
         session.remove(&partition(2));
         assert_eq!(next(&mut session), (7, 1, vec![1], vec![2]));
+
         session.advance(7);
         assert_eq!(next(&mut session), (7, 2, vec![], vec![]));
+
         session.restart();
         assert_eq!(next(&mut session), (7, 0, vec![0, 1], vec![]));
     }

@@ -1,4 +1,4 @@
-//! A producer's connection to one broker, with the requests that are under way on it.
+//! A producer's connection to one broker, with its in-flight requests.
 
 use std::collections::VecDeque;
 
@@ -22,16 +22,18 @@ impl<T> Lane<T> {
         self.under_way.is_empty()
     }
 
-    /// Whether another request may follow. A new login waits for all answers.
+    /// Whether another request can be sent. Re-authentication must wait until no request is in flight.
     pub fn has_room(&self, most: usize) -> bool {
         self.is_idle() || (self.under_way.len() < most && !self.connection.is_login_due())
     }
 
-    /// Sends a request. The lane takes its batches unless it fails, or no answer will come.
+    /// Sends a request and moves `batches` to the in-flight queue. The caller keeps them on failure and with
+    /// `acks=0`.
     pub async fn submit(&mut self, request: &ProduceRequest, batches: &mut Vec<Batch<T>>) -> Result<()> {
         if self.is_idle() {
             self.connection.renew().await?;
         }
+
         let sent = self.connection.submit(request).await?;
         if request.acks != 0 {
             self.under_way.push_back((sent, std::mem::take(batches)));
@@ -39,15 +41,15 @@ impl<T> Lane<T> {
         Ok(())
     }
 
-    /// The oldest request's answer, with its batches. After a failure the lane keeps them. A call that is
-    /// dropped loses nothing.
+    /// Receives the response to the oldest request, with its batches. On failure, the batches stay queued.
+    /// Cancel safe.
     pub async fn answer(&mut self) -> Result<(ProduceResponse, Vec<Batch<T>>)> {
         let Some((sent, _)) = self.under_way.front() else { return std::future::pending().await };
         let answer = self.connection.receive(sent).await?;
         Ok((answer, self.under_way.pop_front().map(|(_, batches)| batches).unwrap_or_default()))
     }
 
-    /// Ends the connection. Returns the batches without an answer, in their order.
+    /// Closes the connection. Returns the unacknowledged batches in send order.
     pub fn close(self) -> impl Iterator<Item = Batch<T>> {
         self.under_way.into_iter().flat_map(|(_, batches)| batches)
     }

@@ -1,7 +1,8 @@
-//! Writes records to one topic, in order, and once where the producer is idempotent.
+//! A producer for one topic. It preserves record order, and writes no duplicates if it is idempotent.
 //!
-//! The producer has no task of its own: it works while its caller awaits it. After a failure it sends nothing
-//! new until all answers are in. Then it asks where the partitions are, and sends again what has failed.
+//! The producer has no background task, and makes progress only while the caller awaits it. After a failure,
+//! it sends nothing new until all in-flight requests complete. It then refreshes the metadata and retries the
+//! failed batches.
 
 mod lane;
 mod partitioner;
@@ -28,37 +29,38 @@ use queues::{Batch, Queues};
 use settings::Settings;
 use transaction::Transaction;
 
-/// A caller that sends without a pause lets the producer look for answers this often.
+/// How often to poll for responses while the caller sends continuously.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// A record's partition and its offset, which is -1 with `acks=0`; or why it is not written.
+/// A record's partition and offset (-1 with `acks=0`), or the error.
 pub type Outcome = Result<(usize, i64), Str>;
 
-/// A producer. Each record has a tag `T` of the caller's, which comes back with its outcome.
+/// A producer. The caller attaches a tag `T` to each record, which is returned with its outcome.
 pub struct Producer<T> {
     client: Client,
     topic: Str,
     queues: Queues<T>,
     lanes: BTreeMap<i32, Lane<T>>,
-    /// Batches that are to be sent again, in the order in which they left.
+    /// Batches to retry, in send order.
     failed: Vec<Batch<T>>,
     delivered: Vec<(T, Outcome)>,
-    /// A batch was given up, so the broker would miss its sequence.
+    /// A new producer ID is needed, for example because a dropped batch left a gap in the sequence numbers.
     needs_identity: bool,
     transaction: Option<Transaction>,
     is_flushing: bool,
     looked: Instant,
-    /// When the leaders were last asked for; `None` once they are in doubt.
+    /// The time of the last metadata refresh. `None` forces a refresh.
     refreshed: Option<Instant>,
 }
 
 impl<T> Producer<T> {
-    /// A producer that knows the topic's partitions.
+    /// Creates a producer and fetches the topic's metadata.
     pub async fn connect(properties: &Properties, topic: &str) -> anyhow::Result<Self> {
         let settings = Settings::of(properties)?;
         let mut client = Client::new(properties)?;
         let now = Instant::now();
         client.patience = settings.max_block;
+
         let needs_identity = settings.is_idempotent;
         let queues = Queues::new(settings, usize::try_from(crate::java::now()).unwrap_or_default());
         let lanes = BTreeMap::new();
@@ -77,6 +79,7 @@ impl<T> Producer<T> {
             looked: now,
             refreshed: None,
         };
+
         producer.refresh().await?;
         Ok(producer)
     }
@@ -90,13 +93,16 @@ impl<T> Producer<T> {
             self.delivered.push((tag, Err(reason.into())));
             return Ok(());
         }
+
         while self.queues.held() + size > buffer_memory {
             self.hurry().await?;
         }
+
         if let Some(transaction) = &mut self.transaction {
             transaction.began.get_or_insert(now);
         }
         let has_closed = self.queues.push(record, tag, now);
+
         if now >= self.looked + LOOK_EVERY {
             self.looked = now;
             // Lets the runtime see which sockets are ready.
@@ -105,16 +111,17 @@ impl<T> Producer<T> {
         } else if !has_closed {
             return Ok(());
         }
+
         self.dispatch().await
     }
 
-    /// Waits until each record has its outcome.
+    /// Waits until every record is acknowledged or has failed.
     pub async fn flush(&mut self) -> anyhow::Result<()> {
         while self.drain().await? {}
         Ok(())
     }
 
-    /// One step of [`Producer::flush`]. Returns false if none was left to do.
+    /// One step of [`Producer::flush`]. Returns false if no records were pending.
     pub async fn drain(&mut self) -> anyhow::Result<bool> {
         if self.queues.held() == 0 {
             return Ok(false);
@@ -122,7 +129,7 @@ impl<T> Producer<T> {
         self.hurry().await.map(|()| true)
     }
 
-    /// Works until `other` ends, or some records have an outcome.
+    /// Drives the producer until `other` completes, or returns `None` as soon as outcomes are available.
     pub async fn beside<U>(&mut self, other: impl Future<Output = U>) -> anyhow::Result<Option<U>> {
         let mut other = std::pin::pin!(other);
         while self.delivered.is_empty() {
@@ -137,8 +144,8 @@ impl<T> Producer<T> {
         Ok(None)
     }
 
-    /// Works until a load that `began` then may send its next record, or some records have an outcome.
-    /// Returns whether it may. A `rate` in records a second that is not positive is no limit.
+    /// Drives the producer until the next record is due at `rate` records per second. Returns false if
+    /// outcomes became available first. A `rate` that is not positive means no limit.
     pub async fn keep_rate(&mut self, rate: f64, began: Instant, sent: u64) -> anyhow::Result<bool> {
         let due =
             Duration::try_from_secs_f64(sent as f64 / rate).ok().and_then(|after| began.checked_add(after));
@@ -153,7 +160,7 @@ impl<T> Producer<T> {
         self.delivered.drain(..)
     }
 
-    /// Sends without lingering, and waits for something to happen.
+    /// Sends without lingering, and waits for progress.
     async fn hurry(&mut self) -> anyhow::Result<()> {
         self.is_flushing = true;
         let held = self.queues.held();
@@ -165,7 +172,7 @@ impl<T> Producer<T> {
         Ok(())
     }
 
-    /// The brokers that may get a request, each with the time from which on there is one for it.
+    /// The brokers that can accept a request, each with the time at which a batch for it is ready.
     fn due(&self) -> impl Iterator<Item = (i32, Instant)> {
         let Settings { linger, in_flight, .. } = self.queues.settings;
         let has_room = move |id: &i32| {
@@ -179,26 +186,28 @@ impl<T> Producer<T> {
         !self.failed.is_empty() || self.needs_identity
     }
 
-    /// When the producer has to ask where the partitions are.
+    /// The time of the next metadata refresh.
     fn refresh_due(&self) -> Instant {
         let lacks_leader = self.queues.due(Duration::ZERO).any(|(leader, _)| leader.is_none());
         let age = if lacks_leader { self.client.backoff } else { self.queues.settings.metadata_max_age };
         self.refreshed.map_or(self.looked, |at| at + age)
     }
 
-    /// Sends what is due.
+    /// Sends the batches that are ready, after requeuing failed batches and refreshing metadata if necessary.
     async fn dispatch(&mut self) -> anyhow::Result<()> {
         let is_drained = self.is_recovering() && self.lanes.values().all(Lane::is_idle);
         if is_drained {
             sleep(self.client.backoff).await;
             self.queues.put_back(std::mem::take(&mut self.failed));
         }
+
         if is_drained || (!self.is_recovering() && self.refresh_due() <= Instant::now()) {
             for batch in self.queues.expired(Instant::now()) {
                 self.give_up(batch, "delivery.timeout.ms expired".to_owned());
             }
             self.refresh().await?;
         }
+
         let now = Instant::now();
         loop {
             let Some((broker, _)) = self.due().find(|(_, at)| *at <= now) else { return Ok(()) };
@@ -217,6 +226,7 @@ impl<T> Producer<T> {
                 place.insert(Lane::new(self.client.connect(&self.client.address_of(broker)?).await?))
             }
         };
+
         let entry = |batch: &Batch<T>| PartitionProduceData {
             index: i32::try_from(batch.partition).unwrap_or(-1),
             records: Some(batch.bytes().clone().into()),
@@ -227,6 +237,7 @@ impl<T> Producer<T> {
             partition_data: batches.iter().map(entry).collect(),
             ..Default::default()
         }];
+
         let acks = self.queues.settings.acks;
         let timeout_ms = self.client.timeout_ms();
         let transactional_id = self.transaction.as_ref().map(|it| it.id.clone());
@@ -237,14 +248,15 @@ impl<T> Producer<T> {
         .await
     }
 
-    /// Takes the next answer, and returns true; or waits until something is due. A call that is dropped loses
-    /// nothing.
+    /// Handles the next response and returns true, or returns false when a batch or a refresh is due. Cancel
+    /// safe.
     async fn wait(&mut self) -> bool {
         let is_idle = self.lanes.values().all(Lane::is_idle);
         let due = match self.is_recovering() {
             true => is_idle.then(Instant::now),
             false => self.due().map(|(_, at)| at).chain([self.refresh_due()]).min(),
         };
+
         let busy = self.lanes.iter_mut().filter(|(_, lane)| !lane.is_idle());
         let answers: Vec<_> = busy.map(|(id, lane)| Box::pin(async { (*id, lane.answer().await) })).collect();
         let (broker, answer) = tokio::select! {
@@ -252,6 +264,7 @@ impl<T> Producer<T> {
             answer = async { select_all(answers).await.0 }, if !is_idle => answer,
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => return false,
         };
+
         match answer {
             Ok((answer, batches)) => self.judge(&answer, batches),
             Err(error) => self.close(broker, Vec::new(), &error),
@@ -263,6 +276,7 @@ impl<T> Producer<T> {
         let results = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
         let results: BTreeMap<_, _> =
             results.filter_map(|it| Some((usize::try_from(it.index).ok()?, it))).collect();
+
         for batch in batches {
             let unanswered = Err(Refusal::of(ErrorCode::UnknownServerError));
             let outcome = results.get(&batch.partition).map_or(unanswered, |it| {
@@ -279,8 +293,8 @@ impl<T> Producer<T> {
         match refusal.code {
             ErrorCode::DuplicateSequenceNumber => self.settle(batch, &Ok(-1)),
             ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId => {
-                // Behind a batch that has failed this is to be expected. Otherwise the broker has forgotten
-                // us.
+                // This is expected after an earlier batch of the partition failed. Otherwise, the broker has
+                // lost the producer state.
                 self.needs_identity |= self.failed.iter().all(|other| other.partition != batch.partition);
                 self.failed.push(batch);
             }
@@ -288,7 +302,7 @@ impl<T> Producer<T> {
         }
     }
 
-    /// Ends the connection to a broker. What was under way on it comes before the batches that are `unsent`.
+    /// Closes a broker's connection. Retries its in-flight batches before the `unsent` batches.
     fn close(&mut self, broker: i32, unsent: Vec<Batch<T>>, error: &ClientError) {
         self.client.warn(error);
         let unanswered = self.lanes.remove(&broker).into_iter().flat_map(Lane::close);
@@ -301,7 +315,7 @@ impl<T> Producer<T> {
             self.failed.push(batch);
         } else {
             self.give_up(batch, error.to_string());
-            // The next ones must not go to the same wrong broker.
+            // The cached leader may be stale, so refresh it before sending more batches.
             self.refreshed = None;
         }
     }
@@ -324,7 +338,7 @@ impl<T> Producer<T> {
         self.delivered.extend((0..).zip(batch.tags).map(|(nth, tag)| (tag, outcome(nth))));
     }
 
-    /// Learns the leaders, and gets a new id where one is needed.
+    /// Refreshes the partition leaders, and obtains a new producer ID if needed.
     async fn refresh(&mut self) -> Result<()> {
         let client = &self.client;
         let find = async || {
@@ -336,11 +350,13 @@ impl<T> Producer<T> {
         let topic = client.retry(find).await?;
         self.queues.set_leaders(&Vec::from_iter(topic.partitions.values().map(|it| it.leader)));
         self.refreshed = Some(Instant::now());
+
         if self.needs_identity && self.lanes.values().all(Lane::is_idle) {
             if let Some(transaction) = &self.transaction {
-                // Under a new epoch the rest of the transaction would pass for the whole.
+                // With a new epoch, the rest of the transaction would be committed as if it were complete.
                 return Err(transaction.broken().into());
             }
+
             let ask = async || {
                 let answer = client
                     .ask(&InitProducerIdRequest {

@@ -1,7 +1,7 @@
-//! Records that wait to be sent, in batches by partition. Pure.
+//! The record accumulator: per-partition queues of batches that wait to be sent. It does no I/O.
 //!
-//! A partition's batches keep their order, also when they come back for another try. A batch gets its
-//! sequence when it first leaves, and keeps it as long as the producer keeps its id.
+//! A partition's batches keep their order across retries. A batch gets its sequence number when it is first
+//! sent, and keeps it until the producer ID or epoch changes.
 
 use std::collections::VecDeque;
 
@@ -14,13 +14,13 @@ use tokio::time::Instant;
 use super::partitioner;
 use super::settings::Settings;
 
-/// The most that a record takes beside key, value and headers, in bytes.
+/// The maximum size of a record without key, value and headers, in bytes.
 const OVERHEAD: usize = 21;
 
 /// A record to send.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Record<'a> {
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     pub timestamp: i64,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
@@ -28,7 +28,7 @@ pub struct Record<'a> {
 }
 
 impl Record<'_> {
-    /// The most bytes that it takes in a batch.
+    /// An upper bound on the encoded size, in bytes.
     pub fn size(&self) -> usize {
         let headers =
             self.headers.iter().map(|(name, value)| 10 + name.len() + value.as_ref().map_or(0, Bytes::len));
@@ -39,7 +39,7 @@ impl Record<'_> {
     }
 }
 
-/// Records of one partition that travel together, each with the caller's tag.
+/// A record batch for one partition, with the caller's tag for each record.
 pub struct Batch<T> {
     pub partition: usize,
     pub tags: Vec<T>,
@@ -49,15 +49,15 @@ pub struct Batch<T> {
     size: usize,
     open: Option<BatchBuilder>,
     sealed: Bytes,
-    /// The producer's id that `sealed` has.
+    /// The producer ID and epoch that are encoded in `sealed`.
     identity: Option<Identity>,
 }
 
-/// A producer's id with its epoch.
+/// A producer ID and epoch.
 pub type Identity = (i64, i16);
 
 impl<T> Batch<T> {
-    /// As it goes on the wire.
+    /// The encoded batch.
     pub fn bytes(&self) -> &Bytes {
         &self.sealed
     }
@@ -65,12 +65,14 @@ impl<T> Batch<T> {
     fn seal(&mut self, identity: Option<Identity>, sequence: i32, settings: &Settings) -> anyhow::Result<()> {
         let (id, epoch, sequence) = identity.map_or((-1, -1, -1), |(id, epoch)| (id, epoch, sequence));
         self.identity = identity;
+
         if let Some(builder) = self.open.take() {
             let packed = |body: &[u8]| anyhow::Ok(compress(settings.compression, settings.levels, body)?);
             let builder = builder.producer(id, epoch, sequence).transactional(settings.is_transactional);
             self.sealed = builder.build_with(settings.compression, packed)?;
             return Ok(());
         }
+
         let body = self.sealed.slice(HEADER_LEN..);
         let mut header = BatchHeader {
             producer_id: id,
@@ -95,19 +97,19 @@ pub struct Queues<T> {
     pub settings: Settings,
     partitions: Vec<Queue<T>>,
     identity: Option<Identity>,
-    /// The partition of records without a key, and how many bytes it has got.
+    /// The sticky partition for records without a key, and the bytes assigned to it so far.
     sticky: (usize, usize),
-    /// Bytes of all records that have no outcome yet.
+    /// The total size of queued and in-flight batches.
     held: usize,
 }
 
 impl<T> Queues<T> {
-    /// Records without a key begin at the partition that `seed` chooses.
+    /// `seed` selects the first sticky partition.
     pub fn new(settings: Settings, seed: usize) -> Self {
         Self { settings, partitions: Vec::new(), identity: None, sticky: (seed, 0), held: 0 }
     }
 
-    /// Takes the leader of each partition.
+    /// Sets the leader of each partition.
     pub fn set_leaders(&mut self, leaders: &[Option<i32>]) {
         let count = leaders.len().max(self.partitions.len());
         self.partitions.resize_with(count, || Queue { batches: VecDeque::new(), leader: None, sequence: 0 });
@@ -117,24 +119,25 @@ impl<T> Queues<T> {
             .for_each(|(at, queue)| queue.leader = leaders.get(at).copied().flatten());
     }
 
-    /// With a new id all sequences begin again.
+    /// Sets the producer ID and epoch, and resets all sequence numbers.
     pub fn set_identity(&mut self, identity: Identity) {
         self.identity = Some(identity);
         self.partitions.iter_mut().for_each(|queue| queue.sequence = 0);
     }
 
-    /// Bytes of all records that have no outcome yet.
+    /// The total size of queued and in-flight batches.
     pub fn held(&self) -> usize {
         self.held
     }
 
-    /// Adds a record. Returns whether it has closed a batch.
+    /// Appends a record. Returns true if it started a new batch behind an existing one.
     pub fn push(&mut self, record: Record<'_>, tag: T, now: Instant) -> bool {
         let size = record.size();
         let limit = self.settings.batch_size.min(self.settings.max_request_size);
         let count = self.partitions.len();
         let partition = record.key.map_or_else(|| self.sticky(size), |key| partitioner::of_key(key, count));
         let Some(queue) = self.partitions.get_mut(partition) else { return false };
+
         let fits = queue.batches.back().is_some_and(|last| last.open.is_some() && last.size + size <= limit);
         if !fits {
             let open = Some(BatchBuilder::new(0));
@@ -150,6 +153,7 @@ impl<T> Queues<T> {
                 identity: None,
             });
         }
+
         if let Some(Batch { open: Some(builder), tags, size: total, .. }) = queue.batches.back_mut() {
             builder.push_at(
                 builder.record_count(),
@@ -162,10 +166,12 @@ impl<T> Queues<T> {
             *total = builder.size_in_bytes();
             tags.push(tag);
         }
+
         !fits && queue.batches.len() > 1
     }
 
-    /// Records without a key stay with one partition for a batch, and keep away from those without a leader.
+    /// Picks the partition for a record without a key. Switches after `batch.size` bytes, and avoids
+    /// leaderless partitions.
     fn sticky(&mut self, size: usize) -> usize {
         let count = self.partitions.len().max(1);
         let (at, filled) = self.sticky;
@@ -173,6 +179,7 @@ impl<T> Queues<T> {
         let moves_on = filled > 0 && filled + size > self.settings.batch_size;
         let first = at % count + usize::from(moves_on);
         let chosen = (first..first + count).map(|at| at % count).find(is_led).unwrap_or(first % count);
+
         self.sticky = (chosen, if moves_on { size } else { filled + size });
         chosen
     }
@@ -187,11 +194,12 @@ impl<T> Queues<T> {
         })
     }
 
-    /// The first batch of each of a broker's partitions, the oldest first, as far as they fit one request.
+    /// Dequeues the first batch of each partition on `leader`, oldest first, up to `max.request.size`.
     pub fn take(&mut self, leader: i32) -> anyhow::Result<Vec<Batch<T>>> {
         let mut waiting: Vec<_> =
             self.partitions.iter_mut().filter(|queue| queue.leader == Some(leader)).collect();
         waiting.sort_by_key(|queue| queue.batches.front().map(|first| first.began));
+
         let mut taken = Vec::new();
         let mut size = 0;
         for queue in waiting {
@@ -205,10 +213,11 @@ impl<T> Queues<T> {
             (size, batch.tries) = (size + batch.size, batch.tries.saturating_add(1));
             taken.push(batch);
         }
+
         Ok(taken)
     }
 
-    /// Takes back batches, given in the order in which they left.
+    /// Requeues batches for a retry. They must be in send order.
     pub fn put_back(&mut self, batches: Vec<Batch<T>>) {
         for batch in batches.into_iter().rev() {
             if let Some(queue) = self.partitions.get_mut(batch.partition) {
@@ -217,7 +226,7 @@ impl<T> Queues<T> {
         }
     }
 
-    /// Takes out the batches whose time is up.
+    /// Removes the batches that have exceeded `delivery.timeout.ms`.
     pub fn expired(&mut self, now: Instant) -> Vec<Batch<T>> {
         let is_late = |batch: &mut Batch<T>| batch.began + self.settings.delivery_timeout <= now;
         let mut late = Vec::new();
@@ -227,7 +236,7 @@ impl<T> Queues<T> {
         late
     }
 
-    /// A batch has its outcome.
+    /// Releases the buffer memory of a completed batch.
     pub fn release(&mut self, batch: &Batch<T>) {
         self.held -= batch.size;
     }

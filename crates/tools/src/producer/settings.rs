@@ -7,10 +7,10 @@ use ottla_wire::batch::Compression;
 
 use crate::properties::{Properties, PropertyError};
 
-/// A broker remembers so many batches of an idempotent producer.
+/// Brokers track this many recent batches per idempotent producer.
 const REMEMBERED: usize = 5;
 
-/// How a producer behaves. Sizes are in bytes.
+/// The producer configuration. Sizes are in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
     pub acks: i16,
@@ -21,24 +21,25 @@ pub struct Settings {
     pub batch_size: usize,
     pub buffer_memory: usize,
     pub max_request_size: usize,
-    /// The most requests that are under way to one broker.
+    /// The maximum number of in-flight requests per broker.
     pub in_flight: usize,
     pub retries: u32,
     pub linger: Duration,
     pub delivery_timeout: Duration,
-    /// How long the start waits for the topic.
+    /// How long to wait for the topic's metadata.
     pub max_block: Duration,
     pub metadata_max_age: Duration,
 }
 
 impl Settings {
-    /// Idempotence is on where the other settings allow it.
+    /// Idempotence is enabled by default if the other settings allow it.
     pub fn of(properties: &Properties) -> Result<Self, PropertyError> {
         if let Some(key) =
             ["transactional.id", "partitioner.class"].into_iter().find(|key| properties.text(key).is_some())
         {
             return Err(PropertyError::value(key, "is not supported by this tool"));
         }
+
         let acks = properties.choice("acks", &[("all", -1), ("-1", -1), ("0", 0), ("1", 1)])?;
         let retries = properties.get("retries", u32::MAX)?;
         let in_flight = properties.get("max.in.flight.requests.per.connection", REMEMBERED)?.max(1);
@@ -50,6 +51,7 @@ impl Settings {
                 "needs acks=all, retries above 0, and max.in.flight.requests.per.connection of at most 5",
             ));
         }
+
         let usual = CompressionLevels::default();
         Ok(Self {
             acks,

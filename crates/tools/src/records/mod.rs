@@ -1,4 +1,4 @@
-//! The records that brokers keep for themselves, as JSON.
+//! Decodes metadata, control and coordinator records to JSON.
 
 mod schema;
 
@@ -10,7 +10,7 @@ use ottla_wire::records::{decode_frame, split_prefix};
 pub use schema::Json;
 use schema::Schema;
 
-/// Control records of the metadata log from the type 2 on: Kafka's word for each, and its schema.
+/// The metadata log's control record types, starting at type 2: Kafka's label and the schema name.
 const CONTROL: [(&str, &str); 5] = [
     ("LeaderChange:", "LeaderChangeMessage"),
     ("SnapshotHeader", "SnapshotHeaderRecord"),
@@ -19,7 +19,7 @@ const CONTROL: [(&str, &str); 5] = [
     ("KRaftVoters", "VotersRecord"),
 ];
 
-/// The states of a transaction, by their numbers.
+/// Transaction state names, indexed by code.
 const TRANSACTION_STATES: [&str; 8] = [
     "Empty",
     "Ongoing",
@@ -31,17 +31,19 @@ const TRANSACTION_STATES: [&str; 8] = [
     "PrepareEpochFence",
 ];
 
-/// A record of the metadata log.
+/// Decodes a metadata log record.
 pub fn metadata(value: Bytes) -> anyhow::Result<Json> {
     let frame = decode_frame(value)?;
     let schema = Schema::numbered("metadata", frame.api_key).with_context(|| {
         format!("unknown metadata record type {}: a newer version may have written it", frame.api_key)
     })?;
+
     let letters = schema
         .name
         .chars()
         .flat_map(|letter| letter.is_uppercase().then_some('_').into_iter().chain(letter.to_uppercase()));
     let name = letters.skip(1).collect::<String>();
+
     Ok(Json::object([
         ("type", Json::of(name)),
         ("version", Json::of(frame.version)),
@@ -49,11 +51,12 @@ pub fn metadata(value: Bytes) -> anyhow::Result<Json> {
     ]))
 }
 
-/// What a control record says.
+/// Formats a control record.
 pub fn control(record: &BatchRecord) -> anyhow::Result<String> {
     let (kind, _) = split_prefix(split_prefix(record.key.clone().unwrap_or_default())?.1)?;
     let value = record.value.clone().unwrap_or_default();
     let (version, body) = split_prefix(value.clone())?;
+
     if let 0 | 1 = kind {
         let epoch = ottla_wire::Decoder::new(body).i32()?;
         return Ok(format!(
@@ -61,6 +64,7 @@ pub fn control(record: &BatchRecord) -> anyhow::Result<String> {
             if kind == 0 { "ABORT" } else { "COMMIT" }
         ));
     }
+
     match (2..)
         .zip(CONTROL)
         .find(|(known, _)| *known == kind)
@@ -73,26 +77,26 @@ pub fn control(record: &BatchRecord) -> anyhow::Result<String> {
 
 /// A record of `__consumer_offsets`, `__share_group_state` or `__transaction_state`.
 pub struct CoordinatorRecord {
-    /// Its type.
+    /// The record type.
     pub kind: i16,
-    /// The fields of its key.
+    /// The decoded key.
     pub key: Json,
-    /// The version of its value and its fields; `None` if it deletes the key.
+    /// The value's version and fields. `None` for a tombstone.
     pub value: Option<(i16, Json)>,
 }
 
-/// Reads the records of one of these topics.
+/// A decoder for the records of one coordinator topic.
 pub type ReadRecord = fn(&BatchRecord) -> anyhow::Result<Option<CoordinatorRecord>>;
 
 impl CoordinatorRecord {
-    /// Reads one of groups; `None` if its type is unknown.
+    /// Decodes a `__consumer_offsets` record. Returns `None` for an unknown type.
     pub fn of_groups(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
         Self::read(record, |kind| {
             Schema::numbered("coordinator-key", kind).zip(Schema::numbered("coordinator-value", kind))
         })
     }
 
-    /// Reads one of share partitions; `None` if its type is unknown.
+    /// Decodes a `__share_group_state` record. Returns `None` for an unknown type.
     pub fn of_shares(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
         Self::read(record, |kind| match kind {
             0 => Schema::named("ShareSnapshotKey").zip(Schema::named("ShareSnapshotValue")),
@@ -101,10 +105,11 @@ impl CoordinatorRecord {
         })
     }
 
-    /// Reads one of transactions; `None` if its type is unknown.
+    /// Decodes a `__transaction_state` record. Returns `None` for an unknown type.
     pub fn of_transactions(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
         let schemas = Schema::named("TransactionLogKey").zip(Schema::named("TransactionLogValue"));
         let mut read = Self::read(record, |kind| schemas.filter(|_| kind == 0))?;
+
         let value = read.as_mut().and_then(|it| it.value.as_mut());
         if let Some(state) = value.and_then(|(_, fields)| fields.field("transactionStatus")) {
             let number = state.to_string();
@@ -120,6 +125,7 @@ impl CoordinatorRecord {
     ) -> anyhow::Result<Option<Self>> {
         let (kind, key) = split_prefix(record.key.clone().context("the record has no key")?)?;
         let Some((of_key, of_value)) = schemas(kind) else { return Ok(None) };
+
         let value = record.value.clone().map(|value| {
             let (version, body) = split_prefix(value)?;
             anyhow::Ok((version, of_value.read(body, version)?))
@@ -127,11 +133,13 @@ impl CoordinatorRecord {
         Ok(Some(Self { kind, key: of_key.read(key, 0)?, value: value.transpose()? }))
     }
 
-    /// Shows what the consumers of a classic group have subscribed to and got, in place of its bytes.
+    /// Replaces the raw subscription and assignment of each classic consumer group member with the decoded
+    /// form.
     pub fn unfold_members(&mut self) -> Option<()> {
         let (_, group) = self.value.as_mut()?;
         group.field("protocolType").filter(|kind| kind.to_string() == "\"consumer\"")?;
         let Json::List(members) = group.field("members")? else { return None };
+
         for member in members {
             unfold(member, "subscription", "ConsumerProtocolSubscription");
             unfold(member, "assignment", "ConsumerProtocolAssignment");

@@ -1,4 +1,4 @@
-//! Reads a message by its schema, field by field, into the JSON that Kafka makes of it.
+//! Decodes a message with its schema into the same JSON that Kafka prints.
 
 use std::fmt;
 use std::sync::LazyLock;
@@ -20,7 +20,7 @@ static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| {
 /// JSON whose fields keep their order.
 #[derive(Debug, Clone)]
 pub enum Json {
-    /// A number, a string, a truth or null, as it is written.
+    /// A number, string, boolean or null, already serialized.
     Plain(String),
     /// Written in Base64.
     Bytes(Bytes),
@@ -29,7 +29,7 @@ pub enum Json {
 }
 
 impl Json {
-    /// A number, a string, a truth or null.
+    /// Creates a number, string, boolean or null.
     pub fn of(value: impl Into<Value>) -> Self {
         Self::Plain(value.into().to_string())
     }
@@ -94,12 +94,13 @@ fn covers(versions: &str, version: i16) -> bool {
 }
 
 impl Schema {
-    /// The one with this name.
+    /// Looks up a schema by name.
     pub fn named(name: &str) -> Option<&'static Self> {
         SCHEMAS.iter().find(|schema| schema.name == name)
     }
 
-    /// The first of this kind with this number: records of groups come before those of other coordinators.
+    /// Returns the first schema with this type and API key. Group records precede those of other
+    /// coordinators.
     pub fn numbered(kind: &str, number: i16) -> Option<&'static Self> {
         SCHEMAS.iter().find(|schema| schema.r#type == kind && schema.api_key == Some(number))
     }
@@ -111,6 +112,7 @@ impl Schema {
             "cannot decode {}: this tool does not know version {version} of it",
             self.name
         );
+
         let reader = Reader { schema: self, version, is_flexible: covers(&self.flexible_versions, version) };
         Ok(reader.object(&self.fields, &mut Decoder::new(bytes))?)
     }
@@ -123,17 +125,18 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// A tagged field that is absent is left out.
+    /// Omits absent tagged fields.
     fn object(&self, fields: &[Field], d: &mut Decoder) -> Result<Json, DecodeFault> {
         let mut values = Vec::new();
         for field in fields {
-            // A tagged field need not name its versions twice.
+            // A tagged field may specify only `taggedVersions`, without `versions`.
             if covers(&field.tagged_versions, self.version) {
                 values.push((field, None));
             } else if covers(&field.versions, self.version) {
                 values.push((field, Some(self.field(field, false, d)?)));
             }
         }
+
         if self.is_flexible {
             d.tags(|tag, d| {
                 let Some((field, value)) = values.iter_mut().find(|(field, _)| field.tag == Some(tag)) else {
@@ -143,6 +146,7 @@ impl Reader<'_> {
                 Ok(true)
             })?;
         }
+
         Ok(Json::Object(
             values
                 .into_iter()

@@ -1,4 +1,4 @@
-//! The records that a member has acquired, and what it says of them. Pure.
+//! The records that a share consumer has acquired, and their acknowledgments.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -10,27 +10,27 @@ use ottla_wire::messages::share_fetch_response::AcquiredRecords;
 use crate::consumer::batches::{Consumed, Fetched};
 use crate::partition::TopicPartition;
 
-/// What a member says of an offset, by its number on the wire.
+/// The acknowledge type of an offset. The discriminants are the protocol's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is no record.
+    /// The offset has no record.
     Gap = 0,
-    /// It is done.
+    /// The record was processed.
     Accept = 1,
-    /// Somebody is to try again.
+    /// The record should be redelivered.
     Release = 2,
-    /// Nobody is to try again.
+    /// The record must not be redelivered.
     Reject = 3,
-    /// The member needs longer.
+    /// The consumer needs more time, and renews the acquisition lock.
     Renew = 4,
 }
 
-/// The verdicts on one partition, as runs of offsets.
+/// The acknowledgments for one partition, as offset ranges.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Verdicts(pub Vec<(RangeInclusive<i64>, Verdict)>);
 
 impl Verdicts {
-    /// Adds offsets that have no verdict yet.
+    /// Adds offsets that have not been acknowledged yet.
     pub fn add(&mut self, offsets: RangeInclusive<i64>, verdict: Verdict) {
         match self.0.last_mut() {
             _ if offsets.is_empty() => {}
@@ -42,10 +42,11 @@ impl Verdicts {
     }
 }
 
-/// What one answer has of one partition. Its batches may hold records that others have acquired.
+/// One partition's data from a ShareFetch response. The batches may include records acquired by other
+/// members.
 pub struct Delivery {
     fetched: Fetched,
-    /// The acquired offsets that have not been passed yet.
+    /// The acquired ranges that have not been consumed yet.
     ranges: VecDeque<AcquiredRecords>,
 }
 
@@ -57,7 +58,7 @@ impl Delivery {
     ) -> Result<Self, BatchError> {
         ranges.sort_by_key(|it| it.first_offset);
         let first = ranges.first().map_or(0, |it| it.first_offset);
-        // The broker has archived what was aborted, if the group wants that.
+        // The broker archives aborted records if the group's isolation level requires it.
         Ok(Self { fetched: Fetched::new(partition, first, bytes, Vec::new())?, ranges: ranges.into() })
     }
 
@@ -65,15 +66,16 @@ impl Delivery {
         &self.fetched.partition
     }
 
-    /// The next acquired record. Acquired offsets without one get their verdict here.
+    /// Returns the next acquired record. Adds acknowledgments for acquired offsets that have no record.
     pub fn next(&mut self, checks_crc: bool, verdicts: &mut Verdicts) -> anyhow::Result<Option<Consumed>> {
         while !self.ranges.is_empty() {
             let Some(it) = self.fetched.next(checks_crc)? else {
                 self.pass(self.fetched.position, Verdict::Gap, verdicts);
-                // Beyond the batches that came there may well be records.
+                // Offsets beyond the received batches may have records, so they are not gaps.
                 self.pass(i64::MAX, Verdict::Release, verdicts);
                 break;
             };
+
             let offset = it.record.offset;
             self.pass(offset, Verdict::Gap, verdicts);
             if let Some(range) = self.ranges.front_mut().filter(|range| range.first_offset == offset) {
@@ -84,7 +86,7 @@ impl Delivery {
         Ok(None)
     }
 
-    /// Gives a verdict on all that is left before an offset.
+    /// Acknowledges all remaining acquired offsets below `offset`.
     fn pass(&mut self, offset: i64, verdict: Verdict, verdicts: &mut Verdicts) {
         while let Some(range) = self.ranges.front_mut() {
             verdicts.add(range.first_offset..=range.last_offset.min(offset.saturating_sub(1)), verdict);
@@ -104,7 +106,7 @@ mod tests {
     use super::Verdict::{Accept, Gap, Release};
     use super::*;
 
-    /// Three records.
+    /// Builds a batch of three records.
     fn batch(offset: i64, is_marker: bool) -> Bytes {
         let mut builder = BatchBuilder::new(offset).control(is_marker);
         (0..3).for_each(|_| builder.push(Record::default()));
@@ -120,6 +122,7 @@ mod tests {
             });
         let mut delivery =
             Delivery::new(TopicPartition::new(&"t".into(), 0), &bytes.into(), ranges.into()).unwrap();
+
         let mut verdicts = Verdicts::default();
         let mut given = Vec::new();
         while let Some(Consumed { record, delivery_count, .. }) = delivery.next(true, &mut verdicts).unwrap()
@@ -127,6 +130,7 @@ mod tests {
             verdicts.add(record.offset..=record.offset, Accept);
             given.push((record.offset, delivery_count.unwrap()));
         }
+
         assert_eq!(given, [(1, 2), (2, 1), (8, 1), (10, 3)]);
         let expected = [
             (1..=2, Accept),

@@ -1,4 +1,4 @@
-//! A member of a share group. It gives nothing up: others may read its partitions, too.
+//! Share group membership. There is no revocation step, because members can share a partition.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,22 +10,22 @@ use crate::client::{Client, ClientError, Result, check};
 use crate::consumer::member::is_outdated;
 use crate::consumer::{Chore, member_id};
 
-/// The epochs with which a member joins and leaves.
+/// Special member epochs, to join and to leave.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 
 pub struct Member {
-    /// The next heartbeat. It has all that the coordinator may want to know, so that no lost answer matters.
+    /// The next heartbeat. It always carries the full member state, so that a lost response does no harm.
     request: ShareGroupHeartbeatRequest,
-    /// Whether the coordinator may have heard of it.
+    /// Whether the coordinator may have registered this member.
     has_asked: bool,
     pub heartbeat: Chore,
-    /// Partitions, with the id of their topic.
+    /// The assignment, as topic IDs and partition indexes.
     pub assigned: BTreeSet<(Uuid, i32)>,
 }
 
 impl Member {
-    /// One that has not joined yet.
+    /// Creates a member that has not joined yet.
     pub fn new(group_id: Str, topic: Str, rack_id: Option<Str>) -> Self {
         let request = ShareGroupHeartbeatRequest {
             group_id,
@@ -42,7 +42,7 @@ impl Member {
         &self.request.member_id
     }
 
-    /// Joins or stays. A member that the group has dropped joins again.
+    /// Sends a heartbeat, which also joins the group. A fenced member rejoins with its next heartbeat.
     pub async fn beat(&mut self, client: &Client) -> Result<()> {
         self.has_asked = true;
         let answer =
@@ -55,14 +55,16 @@ impl Member {
             }
             checked => checked?,
         }
+
         self.request.member_epoch = answer.member_epoch;
         if let Some(assignment) = answer.assignment {
             let topics = assignment.topic_partitions.iter();
             self.assigned =
                 topics.flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, *it))).collect();
         }
-        // A new group's partitions are ready a moment after the first heartbeat, so the next ones come
-        // sooner.
+
+        // A new group's partitions become assignable shortly after the first heartbeat, so use a shorter
+        // interval while the assignment is empty.
         let told = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
         let sooner = (self.heartbeat.every * 2).max(client.backoff);
         self.heartbeat = Chore::new(if self.assigned.is_empty() { told.min(sooner) } else { told });

@@ -1,8 +1,8 @@
-//! Reads a topic in a share group (KIP-932).
+//! A consumer for one topic in a share group (KIP-932).
 //!
-//! The caller takes the records that have arrived, gives each a verdict, and polls. Verdicts go with the next
-//! fetch, or with a commit. What has none when the consumer closes is released. Records come from one answer
-//! at a time, so the session that gave them is at rest until the next poll.
+//! The caller drains the buffered records, acknowledges each, and polls. Acknowledgments are sent with the
+//! next fetch or commit. Unacknowledged records are released on close. Only one response is buffered at a
+//! time, so its session stays idle until the next poll.
 
 mod delivery;
 mod member;
@@ -27,7 +27,7 @@ use member::Member;
 pub use session::Acknowledged;
 use session::{Outcome, Session};
 
-/// Properties of other consumers that would do nothing here. Java's client refuses them, too.
+/// Consumer properties that have no effect in a share group. The Java client also rejects them.
 const FOREIGN: [&str; 9] = [
     "auto.offset.reset",
     "enable.auto.commit",
@@ -48,26 +48,27 @@ pub struct ShareConsumer {
     topic_id: Uuid,
     creates_topic: bool,
     checks_crc: bool,
-    /// Each fetch, but for its session and its partitions.
+    /// The template for fetch requests, without session epoch and partitions.
     request: ShareFetchRequest,
     leaders: BTreeMap<i32, i32>,
-    /// The leaders are not asked for again before this.
+    /// Backoff: the earliest time for the next leader lookup.
     patient_until: Instant,
-    /// The session that has answered last.
+    /// The session of the latest response.
     current: Option<Session>,
     under_way: FuturesUnordered<LocalBoxFuture<'static, (Session, Outcome)>>,
-    /// The brokers of the sessions that are under way.
+    /// The brokers with a request in flight.
     busy: BTreeSet<i32>,
 }
 
 impl ShareConsumer {
-    /// A consumer that has not connected yet.
+    /// Creates a consumer, which connects on the first poll.
     pub fn new(properties: &Properties, topic: &str) -> anyhow::Result<Self> {
         if let Some(key) = FOREIGN.iter().find(|key| properties.raw(key).is_some()) {
             let reason =
                 "does not apply to share consumers; set the group's share.* configs with kafka-configs";
             return Err(PropertyError::value(key, reason).into());
         }
+
         let group =
             Str::from(properties.text("group.id").ok_or(PropertyError::value("group.id", "is not set"))?);
         let member = Member::new(group.clone(), topic.into(), properties.text("client.rack").map(Str::from));
@@ -84,6 +85,7 @@ impl ShareConsumer {
                 .choice("share.acquire.mode", &[("batch_optimized", 0), ("record_limit", 1)])?,
             ..Default::default()
         };
+
         Ok(Self {
             client: Rc::new(Client::new(properties)?),
             member,
@@ -100,13 +102,13 @@ impl ShareConsumer {
         })
     }
 
-    /// The next record that has arrived.
+    /// Returns the next buffered record.
     pub fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
         self.current.as_mut().map_or(Ok(None), |session| session.next(self.checks_crc))
     }
 
-    /// Gives a verdict on a record that came since the last poll. [`Verdict::Renew`] needs a commit, and
-    /// another verdict after it.
+    /// Acknowledges a record from the last poll. A renewal must be followed by a commit and another
+    /// acknowledgment.
     pub fn acknowledge(&mut self, it: &Consumed, verdict: Verdict) {
         if let Some(session) = &mut self.current {
             let verdicts = session.verdicts.entry(it.partition.partition).or_default();
@@ -114,17 +116,18 @@ impl ShareConsumer {
         }
     }
 
-    /// Takes back the verdicts that have not been sent.
+    /// Discards the acknowledgments that have not been sent.
     pub fn retract(&mut self) {
         self.current.iter_mut().for_each(|session| session.verdicts.clear());
     }
 
-    /// Waits until records may have arrived. Returns what came of earlier verdicts. After a call that is
-    /// dropped the consumer can only be closed.
+    /// Waits until records may be available. Returns the results of earlier acknowledgments. Not cancel safe:
+    /// after cancellation, the consumer can only be closed.
     pub async fn poll(&mut self) -> anyhow::Result<Vec<Acknowledged>> {
         if self.current.as_ref().is_some_and(Session::has_records) {
             return Ok(Vec::new());
         }
+
         let due = self.attend().await?;
         self.ask();
         tokio::select! {
@@ -137,14 +140,14 @@ impl ShareConsumer {
         }
     }
 
-    /// Sends the verdicts now, and waits for the answer.
+    /// Sends the pending acknowledgments and waits for the response.
     pub async fn commit(&mut self) -> anyhow::Result<Vec<Acknowledged>> {
         let Some(session) = &mut self.current else { return Ok(Vec::new()) };
         let outcome = session.acknowledge(&self.client, &self.request, false).await;
         self.take(outcome)
     }
 
-    /// Sends the verdicts, has the other records released, and leaves the group.
+    /// Sends the pending acknowledgments, releases the remaining records, and leaves the group.
     pub async fn close(mut self, patience: Duration) -> anyhow::Result<Vec<Acknowledged>> {
         let closing = async {
             let mut all = Vec::new();
@@ -157,38 +160,43 @@ impl ShareConsumer {
                 all.extend(outcome.acknowledged);
                 next = Some(session);
             }
+
             self.member.leave(&self.client).await?;
             Ok(all)
         };
+
         timeout(patience, closing)
             .await
             .map_err(|_| anyhow::anyhow!("the brokers did not respond to the share consumer in time"))?
     }
 
-    /// Does what is due for the group and for the leaders. Returns when more will be.
+    /// Sends a heartbeat and looks up leaders when due. Returns when to run next.
     async fn attend(&mut self) -> Result<Instant> {
         if self.member.heartbeat.is_due() {
-            // A member without partitions may be waiting for its topic to be made.
+            // A member without partitions may be waiting for its topic to be created.
             if self.member.assigned.is_empty() {
                 self.find().await?;
             }
             self.member.beat(&self.client).await?;
         }
+
         let is_found = |(id, it): &(Uuid, i32)| *id == self.topic_id && self.leaders.contains_key(it);
         if self.member.assigned.iter().all(is_found) {
             return Ok(self.member.heartbeat.due);
         }
+
         if self.patient_until <= Instant::now() {
             self.find().await?;
         }
         Ok(self.member.heartbeat.due.min(self.patient_until))
     }
 
-    /// Learns the topic's id and its leaders.
+    /// Fetches the topic ID and the partition leaders.
     async fn find(&mut self) -> Result<()> {
         let topics =
             self.client.metadata(Some(std::slice::from_ref(&self.topic)), self.creates_topic).await?;
         self.patient_until = Instant::now() + self.client.backoff;
+
         self.leaders.clear();
         for found in topics.into_values() {
             match found {
@@ -204,7 +212,7 @@ impl ShareConsumer {
         Ok(())
     }
 
-    /// Sends a fetch to each leader that has none, and closes a session that has nothing left to read.
+    /// Sends a fetch to each leader that has none in flight. Closes a session that has no partitions left.
     fn ask(&mut self) {
         let mut by_leader = BTreeMap::<i32, BTreeSet<i32>>::new();
         for (_, partition) in self.member.assigned.iter().filter(|(id, _)| *id == self.topic_id) {
@@ -212,6 +220,7 @@ impl ShareConsumer {
                 by_leader.entry(*leader).or_default().insert(*partition);
             }
         }
+
         if let Some(session) = self.current.take().filter(Session::is_open) {
             let wanted = by_leader.remove(&session.node).filter(|_| session.topic_id == self.topic_id);
             self.send(session, wanted);
@@ -227,6 +236,7 @@ impl ShareConsumer {
         let client = Rc::clone(&self.client);
         let request = self.request.clone();
         self.busy.insert(session.node);
+
         let call = async move {
             let outcome = match wanted {
                 Some(wanted) => session.fetch(&client, request, wanted).await,
@@ -244,7 +254,7 @@ impl ShareConsumer {
 }
 
 impl Acknowledged {
-    /// Tells of verdicts that do not count.
+    /// Prints a warning if the acknowledgment failed.
     pub fn warn(&self) {
         if let Some(error) = &self.error {
             eprintln!(

@@ -1,4 +1,4 @@
-//! A member's share session with one broker. It has a connection of its own, since it ends with that.
+//! A share session with one broker. It has a dedicated connection, because a disconnect ends the session.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -22,21 +22,21 @@ use crate::partition::TopicPartition;
 const OPEN: i32 = 0;
 const CLOSE: i32 = -1;
 
-/// What a broker has made of the verdicts on one partition.
+/// The result of the acknowledgments for one partition.
 pub struct Acknowledged {
     pub partition: TopicPartition,
     pub verdicts: Verdicts,
-    /// Why they do not count. The records will be given out again.
+    /// The error, if the acknowledgments failed. The records will then be redelivered.
     pub error: Option<String>,
 }
 
-/// What came of a request.
+/// The result of a ShareFetch or ShareAcknowledge request.
 #[derive(Default)]
 pub struct Outcome {
     pub acknowledged: Vec<Acknowledged>,
-    /// The partitions whose leader has to be looked for again.
+    /// The partitions whose leader must be looked up again.
     pub lost: Vec<i32>,
-    /// Why reading cannot go on.
+    /// A fatal error.
     pub failure: Option<anyhow::Error>,
 }
 
@@ -46,17 +46,17 @@ pub struct Session {
     pub topic_id: Uuid,
     topic: Str,
     connection: Option<Connection>,
-    /// That of the next request.
+    /// The session epoch of the next request.
     epoch: i32,
-    /// What the broker has in the session.
+    /// The partitions in the broker's session.
     partitions: BTreeSet<i32>,
     deliveries: VecDeque<Delivery>,
-    /// Those that go with the next request.
+    /// The acknowledgments to send with the next request.
     pub verdicts: BTreeMap<i32, Verdicts>,
 }
 
 impl Session {
-    /// One that its first fetch opens.
+    /// Creates a session. The first fetch opens it on the broker.
     pub fn new(node: i32, topic: Str, topic_id: Uuid) -> Self {
         let (connection, partitions, deliveries, verdicts) = Default::default();
         Self { node, topic_id, topic, connection, epoch: OPEN, partitions, deliveries, verdicts }
@@ -70,7 +70,7 @@ impl Session {
         !self.deliveries.is_empty()
     }
 
-    /// The next record that has arrived.
+    /// Returns the next buffered record.
     pub fn next(&mut self, checks_crc: bool) -> anyhow::Result<Option<Consumed>> {
         while let Some(first) = self.deliveries.front_mut() {
             let verdicts = self.verdicts.entry(first.partition().partition).or_default();
@@ -84,7 +84,7 @@ impl Session {
         Ok(None)
     }
 
-    /// Sends the verdicts and asks for records of these partitions. `like` has the rest of the request.
+    /// Fetches the `assigned` partitions, and sends the pending acknowledgments in the same request.
     pub async fn fetch(
         &mut self,
         client: &Client,
@@ -94,6 +94,7 @@ impl Session {
         let mut outcome = self.begin();
         let request = self.fetch_request(like, &wanted, &outcome.acknowledged);
         self.partitions = wanted;
+
         let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
         let answer = self.send(client, &request, wait).await;
         match answer.and_then(|it| Ok(check(it.error_code, it.error_message.as_ref()).map(|()| it)?)) {
@@ -107,21 +108,25 @@ impl Session {
                 }
             }
         }
+
         outcome
     }
 
-    /// Sends the verdicts alone. If it `closes` the session, the broker releases the other records.
+    /// Sends the pending acknowledgments without fetching. `closes` also closes the session, which makes the
+    /// broker release the remaining records.
     pub async fn acknowledge(&mut self, client: &Client, like: &ShareFetchRequest, closes: bool) -> Outcome {
         let mut outcome = self.begin();
         if !self.is_open() || (outcome.acknowledged.is_empty() && !closes) {
             return outcome;
         }
+
         let request = ShareAcknowledgeRequest {
             group_id: like.group_id.clone(),
             member_id: like.member_id.clone(),
             share_session_epoch: if closes { CLOSE } else { self.epoch },
             ..self.acknowledge_request(&outcome.acknowledged)
         };
+
         let answer = self.send(client, &request, Duration::ZERO).await;
         match answer.and_then(|it| Ok(check(it.error_code, it.error_message.as_ref()).map(|()| it)?)) {
             Err(error) => self.fail(client, error, &mut outcome),
@@ -131,13 +136,14 @@ impl Session {
                 }
             }
         }
+
         if closes {
             self.end();
         }
         outcome
     }
 
-    /// Takes the verdicts for a request, in the order that brokers demand.
+    /// Removes the pending acknowledgments and sorts them by offset, as brokers require.
     fn begin(&mut self) -> Outcome {
         let mut acknowledged = Vec::new();
         for (partition, mut verdicts) in std::mem::take(&mut self.verdicts) {
@@ -167,6 +173,7 @@ impl Session {
             });
             named.insert(it.partition.partition, batches.collect());
         }
+
         let entry = |(partition_index, acknowledgement_batches)| FetchPartition {
             partition_index,
             acknowledgement_batches,
@@ -178,6 +185,7 @@ impl Session {
             let partitions = named.into_iter().map(entry).collect();
             request.topics.push(FetchTopic { topic_id, partitions, ..Default::default() });
         }
+
         let partitions: Vec<_> = self.partitions.difference(wanted).copied().collect();
         if !partitions.is_empty() {
             request.forgotten_topics_data.push(ForgottenTopic { topic_id, partitions, ..Default::default() });
@@ -204,6 +212,7 @@ impl Session {
                 ..Default::default()
             });
         }
+
         if !partitions.is_empty() {
             request.topics.push(AcknowledgeTopic {
                 topic_id: self.topic_id,
@@ -224,6 +233,7 @@ impl Session {
             Some(connection) => connection,
             None => client.connect(&client.address_of(self.node)?).await?,
         };
+
         connection.set_deadline(Duration::from_millis(client.timeout_ms().unsigned_abs().into()) + wait);
         let answer = connection.send(request).await?;
         (self.connection, self.epoch) = (Some(connection), self.epoch.checked_add(1).unwrap_or(1));
@@ -238,8 +248,9 @@ impl Session {
     ) -> anyhow::Result<()> {
         outcome
             .note(it.partition, check(data.acknowledge_error_code, data.acknowledge_error_message.as_ref()));
+
         match check(data.error_code, data.error_message.as_ref()) {
-            // Apache's brokers say the latter when they cannot read a share partition's state.
+            // Kafka brokers return `UnknownServerError` when they cannot read a share partition's state.
             Err(refusal) if refusal.code.is_retriable() || refusal.code == ErrorCode::UnknownServerError => {
                 outcome.lost.push(it.partition);
             }
@@ -253,11 +264,12 @@ impl Session {
         Ok(())
     }
 
-    /// Nobody knows the epoch after a request that has failed as a whole, so the next fetch opens a session.
+    /// After a request-level failure the session epoch is unknown, so the next fetch opens a new session.
     fn fail(&mut self, client: &Client, error: ClientError, outcome: &mut Outcome) {
         outcome.acknowledged.iter_mut().for_each(|it| it.error = Some(error.to_string()));
         outcome.lost.extend(&self.partitions);
         self.end();
+
         client.warn(&error);
         if !error.may_pass() {
             outcome.failure = Some(error.into());

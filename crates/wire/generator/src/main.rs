@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_committed_is_what_the_schemas_say() {
+    fn committed_code_matches_the_schemas() {
         let wire = wire_crate();
         let elsewhere = wire_crate().join("schemas");
         let sources = generated(&wire).unwrap();

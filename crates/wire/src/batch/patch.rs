@@ -71,8 +71,8 @@ impl BatchHeader {
     #[must_use]
     pub fn crc_changed_from(&self, before: &BatchHeader, body_len: usize) -> u32 {
         // CRCs are linear: the checksums differ by the headers' CRC difference, shifted by the body's length.
-        let carried = self.crc_with_body(0, body_len) ^ before.crc_with_body(0, body_len);
-        before.crc ^ carried
+        let difference = self.crc_with_body(0, body_len) ^ before.crc_with_body(0, body_len);
+        before.crc ^ difference
     }
 
     /// The checksum of a batch made of this header and a body with the given CRC32C.

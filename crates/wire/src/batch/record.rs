@@ -145,24 +145,24 @@ fn read_meta(record: &[u8]) -> Result<(RecordMeta, &[u8]), BatchError> {
 /// A length-prefixed field, null if the length is -1.
 fn take_nullable<'a>(
     input: &'a [u8],
-    what: &'static str,
+    field_name: &'static str,
 ) -> Result<(Option<&'a [u8]>, &'a [u8]), BatchError> {
     let (length, rest) = read_varint(input)?;
     if length < 0 {
         return Ok((None, rest));
     }
 
-    let length = usize::try_from(length).map_err(|_| BatchError::Record(what))?;
-    let (field, rest) = rest.split_at_checked(length).ok_or(BatchError::Record(what))?;
+    let length = usize::try_from(length).map_err(|_| BatchError::Record(field_name))?;
+    let (field, rest) = rest.split_at_checked(length).ok_or(BatchError::Record(field_name))?;
     Ok((Some(field), rest))
 }
 
 fn read_bytes<'a>(
     record: &Bytes,
     input: &'a [u8],
-    what: &'static str,
+    field_name: &'static str,
 ) -> Result<(Option<Bytes>, &'a [u8]), BatchError> {
-    let (field, rest) = take_nullable(input, what)?;
+    let (field, rest) = take_nullable(input, field_name)?;
     Ok((field.map(|f| record.slice_ref(f)), rest))
 }
 

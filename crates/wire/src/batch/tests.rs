@@ -33,7 +33,7 @@ fn built_batch_reads_back() {
 }
 
 #[test]
-fn offset_and_epoch_patches_keep_the_crc_and_timestamp_patch_renews_it() {
+fn offset_and_epoch_patches_keep_the_crc_and_timestamp_patch_recomputes_it() {
     let mut raw = sample().build().to_vec();
     patch_base_offset(&mut raw, 1 << 40).unwrap();
     patch_leader_epoch(&mut raw, 99).unwrap();
@@ -50,7 +50,7 @@ fn offset_and_epoch_patches_keep_the_crc_and_timestamp_patch_renews_it() {
 }
 
 #[test]
-fn crc_from_the_bodys_crc_equals_crc_over_all() {
+fn combined_crc_equals_the_crc_of_the_whole_batch() {
     let bytes = sample().build();
     let header = BatchHeader::parse(&bytes).unwrap();
     let body = &bytes[HEADER_LEN..];
@@ -58,7 +58,7 @@ fn crc_from_the_bodys_crc_equals_crc_over_all() {
 }
 
 #[test]
-fn crc_from_the_bodys_crc_holds_for_bodies_of_any_length() {
+fn combined_crc_is_correct_for_any_body_length() {
     let header = BatchHeader::parse(&sample().build()).unwrap();
     for len in (0..300).chain([65_535, 65_536, 1_234_567]) {
         let body = vec![0xa7; len];
@@ -92,7 +92,7 @@ fn iteration_stops_at_the_first_error() {
 }
 
 #[test]
-fn old_magic_and_absurd_lengths_are_refused() {
+fn rejects_unsupported_magic_and_invalid_lengths() {
     let good = sample().build().to_vec();
     for magic in [0u8, 1, 3, 0xff] {
         let mut raw = good.clone();
@@ -112,7 +112,7 @@ fn old_magic_and_absurd_lengths_are_refused() {
 }
 
 #[test]
-fn varints_round_trip_and_overlong_ones_are_refused() {
+fn varints_round_trip_and_overlong_ones_are_rejected() {
     for value in [0, 1, -1, 63, -64, 64, i64::from(i32::MAX), i64::from(i32::MIN), i64::MAX, i64::MIN] {
         let mut out = Vec::new();
         write_varlong(&mut out, value);

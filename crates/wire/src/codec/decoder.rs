@@ -235,8 +235,8 @@ impl Decoder {
     }
 
     fn compact_len(&mut self) -> Result<Option<usize>, DecodeFault> {
-        let one_more = self.unsigned_varint()?;
-        Ok(one_more.checked_sub(1).map(|len| usize::try_from(len).unwrap_or(usize::MAX)))
+        let len_plus_one = self.unsigned_varint()?;
+        Ok(len_plus_one.checked_sub(1).map(|len| usize::try_from(len).unwrap_or(usize::MAX)))
     }
 
     fn take_memory(&mut self, elements: usize, size: usize) -> Result<(), DecodeFault> {

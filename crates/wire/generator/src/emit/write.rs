@@ -28,7 +28,7 @@ pub fn body(scope: &Scope) -> Result<String> {
 fn plain_field(scope: &Scope, field: &Field) -> Result<String> {
     let present = scope.of(field);
     let tagged = scope.tagged(field);
-    let lost = format!(
+    let reject_non_default = format!(
         "if {} {{ return Err(EncodeFault::NotInVersion(\"{}\")); }}",
         differs(field, &field_name(&field.name))?,
         scope.label(field)
@@ -40,9 +40,11 @@ fn plain_field(scope: &Scope, field: &Field) -> Result<String> {
         (None, _) => format!("{untagged}\n"),
         (Some(_), true) if untagged.is_empty() => String::new(),
         (Some(condition), true) => guarded(Some(&condition), &untagged),
-        (Some(_), false) if present.is_empty() => format!("{lost}\n"),
-        (Some(condition), false) if untagged.is_empty() => guarded(Some(&negated(&condition)), &lost),
-        (Some(condition), false) => format!("if {condition} {{ {untagged} }} else {lost}\n"),
+        (Some(_), false) if present.is_empty() => format!("{reject_non_default}\n"),
+        (Some(condition), false) if untagged.is_empty() => {
+            guarded(Some(&negated(&condition)), &reject_non_default)
+        }
+        (Some(condition), false) => format!("if {condition} {{ {untagged} }} else {reject_non_default}\n"),
     })
 }
 

@@ -57,14 +57,14 @@ impl<'a> Scram<'a> {
         let hash = self.hash();
         let salted = hash.salted(&self.login.password, &salt, iterations);
         let client_key = hash.client_key(&salted);
-        let signed = format!("c=biws,r={nonce}");
-        let messages = format!("{},{challenge},{signed}", self.bare);
-        let signature = hash.sign(&hash.stored_key(&client_key), messages.as_bytes());
+        let without_proof = format!("c=biws,r={nonce}");
+        let auth_message = format!("{},{challenge},{without_proof}", self.bare);
+        let signature = hash.sign(&hash.stored_key(&client_key), auth_message.as_bytes());
         let proof: Vec<u8> = client_key.iter().zip(signature).map(|(key, sign)| key ^ sign).collect();
 
-        let own = hash.sign(&hash.server_key(&salted), messages.as_bytes());
-        let expected = format!("v={}", BASE64.encode(own));
-        Some((format!("{signed},p={}", BASE64.encode(proof)).into_bytes(), expected.into_bytes()))
+        let server_signature = hash.sign(&hash.server_key(&salted), auth_message.as_bytes());
+        let expected = format!("v={}", BASE64.encode(server_signature));
+        Some((format!("{without_proof},p={}", BASE64.encode(proof)).into_bytes(), expected.into_bytes()))
     }
 
     fn hash(&self) -> ScramHash {
@@ -76,8 +76,8 @@ impl<'a> Scram<'a> {
 }
 
 /// Compares the server's final message with the expected one in constant time.
-pub(crate) fn is_proven(said: &[u8], expected: &[u8]) -> bool {
-    verify_slices_are_equal(said, expected).is_ok()
+pub(crate) fn is_proven(received: &[u8], expected: &[u8]) -> bool {
+    verify_slices_are_equal(received, expected).is_ok()
 }
 
 #[cfg(test)]
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_example_of_the_standard_is_answered_as_there() {
+    fn matches_the_rfc_7677_example() {
         let user = "user".to_owned();
         let password = "pencil".to_owned();
         let login = Login { mechanism: Mechanism::ScramSha256, user, password, is_token: false };
@@ -96,13 +96,13 @@ mod tests {
             "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
         let (proof, expected) = scram.answer(challenge.as_bytes()).unwrap();
         let signed = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-        let right = format!("{signed},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
-        assert_eq!(proof, right.as_bytes());
+        let expected_proof = format!("{signed},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
+        assert_eq!(proof, expected_proof.as_bytes());
         assert!(is_proven(b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=", &expected));
     }
 
     #[test]
-    fn a_challenge_that_makes_no_sense_is_not_answered() {
+    fn rejects_invalid_challenges() {
         let user = "a=b,c".to_owned();
         let password = "x".to_owned();
         let login = Login { mechanism: Mechanism::ScramSha512, user, password, is_token: false };
@@ -110,14 +110,14 @@ mod tests {
         assert_eq!(scram.first(), b"n,,n=a=3Db=2Cc,r=mine");
         assert!(scram.answer(b"r=mine+its,s=AAAA,i=4096").is_some());
 
-        for wrong in [
+        for invalid in [
             "",
             "r=its,s=AAAA,i=4096",
             "r=mine,s=?,i=4096",
             "r=mine,s=AAAA,i=0",
             "r=mine,s=AAAA,i=4294967295",
         ] {
-            assert!(scram.answer(wrong.as_bytes()).is_none(), "{wrong}");
+            assert!(scram.answer(invalid.as_bytes()).is_none(), "{invalid}");
         }
     }
 }

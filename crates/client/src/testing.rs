@@ -1,5 +1,5 @@
 //! A mock broker whose responses are supplied by the test.
-#![expect(clippy::unwrap_used, reason = "a test ends where its broker cannot serve")]
+#![expect(clippy::unwrap_used, reason = "a failure of the mock should fail the test")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -39,12 +39,12 @@ const OFFERED: [ApiKey; 16] = [
 
 /// Starts a mock broker that advertises a few APIs up to `version`, and closes the connection if `handler`
 /// returns `None`. Returns its address and a count of accepted connections.
-pub async fn broker(version: i16, answer: Answer) -> (String, Arc<AtomicUsize>) {
-    serving(version, Arc::new(move |key, version, id, _| answer(key, version, id))).await
+pub async fn broker(version: i16, handler: Answer) -> (String, Arc<AtomicUsize>) {
+    serving(version, Arc::new(move |key, version, id, _| handler(key, version, id))).await
 }
 
 /// Like [`broker`], with a handler that receives the request body.
-pub async fn serving(version: i16, answer: Served) -> (String, Arc<AtomicUsize>) {
+pub async fn serving(version: i16, handler: Served) -> (String, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let connections = Arc::new(AtomicUsize::new(0));
@@ -53,14 +53,14 @@ pub async fn serving(version: i16, answer: Served) -> (String, Arc<AtomicUsize>)
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             count.fetch_add(1, Ordering::SeqCst);
-            tokio::spawn(serve(stream, version, Arc::clone(&answer)));
+            tokio::spawn(serve(stream, version, Arc::clone(&handler)));
         }
     });
 
     (address, connections)
 }
 
-async fn serve(mut stream: TcpStream, version: i16, answer: Served) {
+async fn serve(mut stream: TcpStream, version: i16, handler: Served) {
     while let Ok(length) = stream.read_u32().await {
         // A TLS ClientHello looks like the start of a huge frame.
         let Some(length) = usize::try_from(length).ok().filter(|length| *length < 1 << 24) else { return };
@@ -69,12 +69,12 @@ async fn serve(mut stream: TcpStream, version: i16, answer: Served) {
         let (header, body) = decode_request_header(frame.into()).unwrap();
         let key = ApiKey::try_from(header.request_api_key).unwrap();
 
-        let answer = match key {
+        let response = match key {
             ApiKey::ApiVersions => Some(offer(version, header.correlation_id)),
-            _ => answer(key, header.request_api_version, header.correlation_id, body),
+            _ => handler(key, header.request_api_version, header.correlation_id, body),
         };
-        let Some(answer) = answer else { return };
-        stream.write_all(&answer).await.unwrap();
+        let Some(response) = response else { return };
+        stream.write_all(&response).await.unwrap();
     }
 }
 
@@ -85,8 +85,8 @@ fn offer(version: i16, correlation_id: i32) -> Bytes {
         max_version: version,
         ..ApiVersion::default()
     });
-    let offered = ApiVersionsResponse { api_keys: api_keys.to_vec(), ..ApiVersionsResponse::default() };
-    framed(&offered, ApiKey::ApiVersions, 0, correlation_id)
+    let response = ApiVersionsResponse { api_keys: api_keys.to_vec(), ..ApiVersionsResponse::default() };
+    framed(&response, ApiKey::ApiVersions, 0, correlation_id)
 }
 
 /// Encodes a response with its length prefix.

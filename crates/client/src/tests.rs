@@ -40,7 +40,7 @@ async fn the_highest_common_version_is_used() {
 }
 
 #[tokio::test]
-async fn an_api_that_is_not_offered_is_not_asked_for() {
+async fn an_unsupported_api_fails_without_a_request() {
     let (address, _) = broker(4, Arc::new(|_, _, _| None)).await;
     let mut connection = open(&address).await.unwrap();
 
@@ -49,13 +49,13 @@ async fn an_api_that_is_not_offered_is_not_asked_for() {
 }
 
 #[tokio::test]
-async fn nonsense_is_an_error() {
+async fn malformed_responses_are_errors() {
     type Case = (&'static str, fn(ApiKey, i16, i32) -> Bytes);
     let cases: [Case; 4] = [
-        ("another request's answer", |key, version, id| {
+        ("a wrong correlation ID", |key, version, id| {
             framed(&MetadataResponse::default(), key, version, id + 7)
         }),
-        ("a giant", |_, _, _| Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff, 0])),
+        ("an oversized frame", |_, _, _| Bytes::from_static(&[0x7f, 0xff, 0xff, 0xff, 0])),
         ("half a body", |key, version, id| {
             let whole = framed(&MetadataResponse::default(), key, version, id);
             let shorter = whole.slice(4..whole.len() - 6);
@@ -64,15 +64,15 @@ async fn nonsense_is_an_error() {
         ("an empty frame", |_, _, _| Bytes::from_static(&[0, 0, 0, 0])),
     ];
 
-    for (what, answer) in cases {
+    for (case, respond) in cases {
         let (address, _) = broker(4, Arc::new(move |key, version, id| Some(answer(key, version, id)))).await;
         let result = open(&address).await.unwrap().send(&MetadataRequest::default()).await;
-        assert!(result.is_err(), "{what}");
+        assert!(result.is_err(), "{case}");
     }
 }
 
 #[tokio::test]
-async fn a_broker_that_is_silent_is_given_up() {
+async fn an_unresponsive_broker_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let silent = tokio::spawn(async move {
@@ -104,7 +104,7 @@ async fn answered_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, Call
         }
     };
 
-    let ask = async {
+    let client = async {
         let stream = tokio::net::TcpStream::connect(&address).await.unwrap();
         let client_id = Str::from_static("test");
         let deadline = Duration::from_secs(10);
@@ -122,21 +122,21 @@ async fn answered_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, Call
         connection.send(&MetadataRequest::default()).await
     };
 
-    tokio::join!(ask, serve).0
+    tokio::join!(client, serve).0
 }
 
 #[tokio::test]
-async fn an_answer_is_whole_however_it_is_cut() {
+async fn a_fragmented_response_is_reassembled() {
     let cluster = "x".repeat(30_000);
-    let whole = MetadataResponse { cluster_id: Some(Str::from(&*cluster)), ..Default::default() };
-    let frame = framed(&whole, ApiKey::Metadata, 4, 1);
+    let expected = MetadataResponse { cluster_id: Some(Str::from(&*cluster)), ..Default::default() };
+    let frame = framed(&expected, ApiKey::Metadata, 4, 1);
 
     for cuts in [vec![], vec![1], vec![4], vec![5, 17_000], vec![2, 4, FIRST, FIRST + 4, frame.len() - 1]] {
         let ends = cuts.iter().copied().chain([frame.len()]);
         let begins = [0].into_iter().chain(cuts.iter().copied());
         let pieces = begins.zip(ends).map(|(from, to)| frame.slice(from..to)).collect();
-        let answer = answered_in_pieces(pieces).await.unwrap();
-        assert_eq!(answer.cluster_id, whole.cluster_id, "cut at {cuts:?}");
+        let response = answered_in_pieces(pieces).await.unwrap();
+        assert_eq!(response.cluster_id, expected.cluster_id, "cut at {cuts:?}");
     }
 
     let half = frame.slice(..frame.len() / 2);
@@ -151,8 +151,8 @@ fn suspicious() -> Arc<rustls::ClientConfig> {
 }
 
 #[tokio::test]
-async fn a_node_without_tls_is_spoken_to_in_plain_text_unless_tls_is_needed() {
-    for (is_needed, settings) in
+async fn falls_back_to_plaintext_unless_tls_is_required() {
+    for (is_required, settings) in
         [(false, Some(suspicious())), (true, Some(suspicious())), (false, None), (true, None)]
     {
         let (address, _) = broker(4, Arc::new(|_, _, _| None)).await;
@@ -161,13 +161,13 @@ async fn a_node_without_tls_is_spoken_to_in_plain_text_unless_tls_is_needed() {
             deadline: Duration::from_secs(10),
             longest_answer: 1 << 20,
             security: Security {
-                encryption: Some(Encryption::new(move || settings.clone(), is_needed)),
+                encryption: Some(Encryption::new(move || settings.clone(), is_required)),
                 login: None,
             },
         };
 
         let opened = Connection::open(&address, options).await;
-        assert_eq!(opened.is_err(), is_needed, "{opened:?}");
+        assert_eq!(opened.is_err(), is_required, "{opened:?}");
     }
 }
 

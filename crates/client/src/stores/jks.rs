@@ -33,11 +33,11 @@ pub(super) fn keystore(
     let entries = read(bytes, password)?;
     let has_keys = entries.iter().any(|entry| entry.encrypted_key.is_some());
 
-    let open = |JksEntry { alias, encrypted_key, chain }| {
+    let decrypt = |JksEntry { alias, encrypted_key, chain }| {
         let key = PrivatePkcs8KeyDer::from(decrypted(encrypted_key?, key_password.unwrap_or_default())?);
         Some(KeyEntry { alias: String::from_utf8_lossy(alias).into_owned(), key: key.into(), chain })
     };
-    let keys: Vec<_> = entries.into_iter().filter_map(open).collect();
+    let keys: Vec<_> = entries.into_iter().filter_map(decrypt).collect();
     if has_keys && keys.is_empty() {
         return Err(StoreError::locked(key_password, "wrong key password"));
     }
@@ -56,8 +56,8 @@ pub(super) fn certificates(
 /// Without a password the digest is not checked.
 fn read<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<JksEntry<'a>>, StoreError> {
     let damaged = || StoreError::damaged("the file is truncated");
-    let (body, sum) = bytes.split_last_chunk::<DIGEST>().ok_or_else(damaged)?;
-    if password.is_some_and(|password| sha1(&[&wide(password), SALT, body]) != *sum) {
+    let (body, checksum) = bytes.split_last_chunk::<DIGEST>().ok_or_else(damaged)?;
+    if password.is_some_and(|password| sha1(&[&wide(password), SALT, body]) != *checksum) {
         return Err(StoreError::Unreadable("the keystore's integrity check failed".to_owned()));
     }
 
@@ -90,17 +90,17 @@ fn decrypted(encrypted: &[u8], password: &str) -> Option<Vec<u8>> {
     // SEQUENCE { SEQUENCE { algorithm }, OCTET STRING }
     let [_algorithm, octets] = der::split(der::first(encrypted)?.content)?[..] else { return None };
     let (salt, data) = octets.content.split_first_chunk::<DIGEST>()?;
-    let (data, sum) = data.split_last_chunk::<DIGEST>()?;
+    let (data, checksum) = data.split_last_chunk::<DIGEST>()?;
 
     let password = wide(password);
-    let mut last = *salt;
+    let mut keystream = *salt;
     let mut plain = Vec::with_capacity(data.len());
     for block in data.chunks(DIGEST) {
-        last = sha1(&[&password, &last]);
-        plain.extend(block.iter().zip(last).map(|(byte, over)| byte ^ over));
+        keystream = sha1(&[&password, &keystream]);
+        plain.extend(block.iter().zip(keystream).map(|(byte, mask)| byte ^ mask));
     }
 
-    (sha1(&[&password, &plain]) == *sum).then_some(plain)
+    (sha1(&[&password, &plain]) == *checksum).then_some(plain)
 }
 
 /// JKS hashes passwords as UTF-16BE.

@@ -78,7 +78,11 @@ pub fn read_keystore(
                 KeyStoreEntry::PrivateKeyChain(entry) => Some(KeyEntry {
                     alias: alias.clone(),
                     key: PrivatePkcs8KeyDer::from(entry.key().as_der().to_vec()).into(),
-                    chain: entry.certs().iter().map(|it| it.as_der().to_vec().into()).collect(),
+                    chain: entry
+                        .certs()
+                        .iter()
+                        .map(|certificate| certificate.as_der().to_vec().into())
+                        .collect(),
                 }),
                 _ => None,
             });
@@ -102,7 +106,7 @@ pub fn read_truststore(bytes: &[u8], password: Option<&str>) -> Result<Truststor
                 KeyStoreEntry::Certificate(certificate) => Some(certificate),
                 KeyStoreEntry::Secret(_) => None,
             });
-            trusted.map(|it| it.as_der().to_vec().into()).collect()
+            trusted.map(|certificate| certificate.as_der().to_vec().into()).collect()
         }
     };
     Truststore::new(entries).map_err(|_| StoreError::NoCertificate)

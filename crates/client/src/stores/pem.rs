@@ -24,7 +24,7 @@ pub(super) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>,
 fn without_trust_settings(block: CertificateDer<'static>) -> Option<CertificateDer<'static>> {
     let parts = der::split(&block).unwrap_or_default();
     let [certificate, settings] = parts[..] else { return Some(block) };
-    let rejects = der::split(settings.content)?.iter().any(|it| it.tag == EXPLICIT);
+    let rejects = der::split(settings.content)?.iter().any(|element| element.tag == EXPLICIT);
     (!rejects).then(|| certificate.encoded.to_vec().into())
 }
 
@@ -35,7 +35,7 @@ pub(super) fn keystore(bytes: &[u8], password: Option<&str>) -> Result<KeyEntry,
     }
 
     let encrypted =
-        Pem::iter_from_buffer(text.as_bytes()).flatten().find(|it| it.label == "ENCRYPTED PRIVATE KEY");
+        Pem::iter_from_buffer(text.as_bytes()).flatten().find(|block| block.label == "ENCRYPTED PRIVATE KEY");
     let key = match encrypted {
         Some(key) => PrivatePkcs8KeyDer::from(decrypt(&key.contents, password)?).into(),
         None => PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {

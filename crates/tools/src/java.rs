@@ -38,15 +38,15 @@ fn strftime(pattern: &str) -> String {
     let field = |run: &[char]| match (run.first(), run.len()) {
         (Some('y'), 2) => "%y".to_owned(),
         (Some('M'), 3..) => "%b".to_owned(),
-        (Some(letter), _) if let Some(at) = "yMdHhmsaEZz".find(*letter) => {
-            format!("%{}", "YmdHIMSpazZ".get(at..=at).unwrap_or_default())
+        (Some(letter), _) if let Some(index) = "yMdHhmsaEZz".find(*letter) => {
+            format!("%{}", "YmdHIMSpazZ".get(index..=index).unwrap_or_default())
         }
         (Some('S'), _) => "%3f".to_owned(),
         (Some('X'), _) => "%:z".to_owned(),
         _ => String::from_iter(run).replace('%', "%%"),
     };
 
-    let part = |(at, part): (usize, &str)| match at % 2 {
+    let part = |(index, part): (usize, &str)| match index % 2 {
         0 => part.chars().collect::<Vec<_>>().chunk_by(char::eq).map(field).collect(),
         _ => part.replace('%', "%%"),
     };
@@ -85,13 +85,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn doubles_are_written_as_java_writes_them() {
+    fn formats_doubles_like_java() {
         let written = [0.0, 1024.0, 0.5, 1e7, 10_485_760.0, 0.0001].map(double);
         assert_eq!(written, ["0.0", "1024.0", "0.5", "1.0E7", "1.048576E7", "1.0E-4"]);
     }
 
     #[test]
-    fn patterns_of_dates_keep_what_is_quoted() {
+    fn date_patterns_preserve_quoted_text() {
         assert_eq!(strftime("yyyy-MM-dd'Td%'HH:mm:ss:SSS"), "%Y-%m-%dTd%%%H:%M:%S:%3f");
     }
 

@@ -26,19 +26,19 @@ use output::Output;
 /// Runs the tool that the executable name selects. Returns `None` if that name is neither a tool nor
 /// `ottla-tools`.
 pub fn run_as_called() -> Option<ExitCode> {
-    let called = std::env::args_os().next()?;
-    (tool_named(&called).is_some() || Path::new(&called).ends_with("ottla-tools")).then(run)
+    let executable = std::env::args_os().next()?;
+    (tool_named(&executable).is_some() || Path::new(&executable).ends_with("ottla-tools")).then(run)
 }
 
 /// Runs the tool that the executable name or the first argument selects.
 pub fn run() -> ExitCode {
-    let words: Vec<OsString> = std::env::args_os().collect();
-    let called = (0..2).find_map(|at| Some((tool_named(words.get(at)?)?, words.get(at + 1..)?)));
-    if let Some(((name, run), arguments)) = called {
+    let args: Vec<OsString> = std::env::args_os().collect();
+    let selected = (0..2).find_map(|index| Some((tool_named(args.get(index)?)?, args.get(index + 1..)?)));
+    if let Some(((name, run), arguments)) = selected {
         return run(name, arguments);
     }
 
-    match words.get(1).and_then(|word| word.to_str()) {
+    match args.get(1).and_then(|arg| arg.to_str()) {
         Some("--version" | "-V") => Output::Text.text(concat!("ottla-tools ", env!("CARGO_PKG_VERSION"))),
         Some("--list") => TOOLS.iter().for_each(|(name, _)| Output::Text.text(name)),
         Some("--help" | "-h") => Output::Text.text(usage()),
@@ -51,12 +51,11 @@ pub fn run() -> ExitCode {
 }
 
 /// `topics`, `kafka-topics` and `bin/kafka-topics.sh` are the same tool.
-fn tool_named(word: &OsString) -> Option<(&'static str, commands::Run)> {
-    let name = Path::new(word).file_stem()?.to_str()?;
-    TOOLS
-        .iter()
-        .copied()
-        .find(|(known, _)| *known == name || known.split_once('-').is_some_and(|(_, it)| it == name))
+fn tool_named(arg: &OsString) -> Option<(&'static str, commands::Run)> {
+    let name = Path::new(arg).file_stem()?.to_str()?;
+    TOOLS.iter().copied().find(|(known, _)| {
+        *known == name || known.split_once('-').is_some_and(|(_, short_name)| short_name == name)
+    })
 }
 
 fn usage() -> String {
@@ -73,8 +72,8 @@ mod tests {
 
     #[test]
     fn a_tool_is_found_by_each_of_its_names() {
-        for word in ["topics", "kafka-topics", "kafka-topics.sh", "/opt/kafka/bin/kafka-topics.sh"] {
-            assert_eq!(tool_named(&word.into()).map(|(name, _)| name), Some("kafka-topics"));
+        for arg in ["topics", "kafka-topics", "kafka-topics.sh", "/opt/kafka/bin/kafka-topics.sh"] {
+            assert_eq!(tool_named(&arg.into()).map(|(name, _)| name), Some("kafka-topics"));
         }
         assert!(tool_named(&"ottla-tools".into()).is_none());
     }

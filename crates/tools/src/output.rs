@@ -50,9 +50,9 @@ impl Output {
     }
 
     /// Warns about a deprecated option in Kafka's exact wording, which scripts filter out.
-    pub fn deprecated(self, opening: &str, old: &str, tense: &str, new: &str) {
+    pub fn deprecated(self, prefix: &str, old: &str, tense: &str, new: &str) {
         self.warning(format!(
-            "{opening} --{old} {tense} deprecated and will be removed in a future version. Use --{new} instead."
+            "{prefix} --{old} {tense} deprecated and will be removed in a future version. Use --{new} instead."
         ));
     }
 }
@@ -80,8 +80,8 @@ pub fn row<T: Display>(cells: impl IntoIterator<Item = T>, widths: &[usize]) -> 
 }
 
 /// The width of the longest cell, but at least `min`.
-pub fn width<T: AsRef<str>>(cells: impl IntoIterator<Item = T>, least: usize) -> usize {
-    cells.into_iter().map(|cell| cell.as_ref().chars().count()).fold(least, usize::max)
+pub fn width<T: AsRef<str>>(cells: impl IntoIterator<Item = T>, min: usize) -> usize {
+    cells.into_iter().map(|cell| cell.as_ref().chars().count()).fold(min, usize::max)
 }
 
 /// The plural suffix for `count`.

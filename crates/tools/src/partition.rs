@@ -22,12 +22,12 @@ impl TopicPartition {
     }
 
     /// Adds the `topic` and `partition` fields to a JSON object.
-    pub fn with(&self, mut more: Value) -> Value {
-        if let Some(fields) = more.as_object_mut() {
+    pub fn with(&self, mut object: Value) -> Value {
+        if let Some(fields) = object.as_object_mut() {
             fields.insert("topic".to_owned(), json!(&*self.topic));
             fields.insert("partition".to_owned(), json!(self.partition));
         }
-        more
+        object
     }
 }
 
@@ -54,5 +54,5 @@ pub fn numbers_by_topic<'a, T>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
     topic: impl Fn(Str, Vec<i32>) -> T,
 ) -> Vec<T> {
-    by_topic(partitions.into_iter().map(|it| (it, it.partition)), topic)
+    by_topic(partitions.into_iter().map(|partition| (partition, partition.partition)), topic)
 }

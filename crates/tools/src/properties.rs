@@ -47,8 +47,9 @@ impl Properties {
     /// Loads a properties file. Returns empty properties if `path` is `None`.
     pub fn of_file(path: Option<&Path>) -> Result<Self, PropertyError> {
         let Some(path) = path else { return Ok(Self::default()) };
-        let found = ottla_log::properties::parse(&read(path)?).map_err(|it| PropertyError::file(path, it))?;
-        Ok(Self(found.into_iter().map(|it| (it.key, it.value)).collect()))
+        let entries =
+            ottla_log::properties::parse(&read(path)?).map_err(|error| PropertyError::file(path, error))?;
+        Ok(Self(entries.into_iter().map(|entry| (entry.key, entry.value)).collect()))
     }
 
     /// Adds `KEY=VALUE` pairs, overriding existing values.
@@ -99,8 +100,8 @@ impl Properties {
             _ => "must be a whole number that is not too large",
         };
 
-        let wrong = |_| PropertyError::value(key, expected);
-        self.text(key).map_or(Ok(default), |text| text.to_lowercase().parse().map_err(wrong))
+        let invalid = |_| PropertyError::value(key, expected);
+        self.text(key).map_or(Ok(default), |text| text.to_lowercase().parse().map_err(invalid))
     }
 
     /// Parses a duration in milliseconds, capped at `i32::MAX` (about 24 days).
@@ -111,7 +112,7 @@ impl Properties {
     /// Parses an enumerated value, ignoring case. The first choice is the default.
     pub fn choice<T: Copy>(&self, key: &str, choices: &[(&str, T)]) -> Result<T, PropertyError> {
         let is_chosen = |word: &str| self.text(key).is_none_or(|text| text.eq_ignore_ascii_case(word));
-        choices.iter().find(|(word, _)| is_chosen(word)).map(|(_, meaning)| *meaning).ok_or_else(|| {
+        choices.iter().find(|(word, _)| is_chosen(word)).map(|(_, value)| *value).ok_or_else(|| {
             let words: Vec<_> = choices.iter().map(|(word, _)| *word).collect();
             PropertyError::value(key, format!("must be one of {}", words.join(", ")))
         })
@@ -130,13 +131,13 @@ pub fn read_text(path: &Path) -> Result<String, PropertyError> {
 
 /// Reads a JSON file. Its `version` field must be 1, if present.
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, PropertyError> {
-    let wrong = |error| PropertyError::file(path, error);
-    let json: serde_json::Value = parse_json(&read_text(path)?).map_err(wrong)?;
+    let invalid = |error| PropertyError::file(path, error);
+    let json: serde_json::Value = parse_json(&read_text(path)?).map_err(invalid)?;
     if json.get("version").is_some_and(|version| version != 1) {
         return Err(PropertyError::file(path, "\"version\" must be 1"));
     }
 
-    serde_json::from_value(json).map_err(wrong)
+    serde_json::from_value(json).map_err(invalid)
 }
 
 /// Some Windows programs end a file with Ctrl-Z.
@@ -155,12 +156,12 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_value_is_named_by_its_key_alone() {
+    fn errors_name_the_key_but_not_the_value() {
         let properties =
             Properties::default().with(&["linger.ms=hunter2".to_owned(), "acks= ALL ".to_owned()]);
         assert_eq!(properties.choice("acks", &[("1", 1), ("all", -1)]).unwrap(), -1);
 
-        let said = properties.millis("linger.ms", 5).unwrap_err().to_string();
-        assert!(said.starts_with("linger.ms must be") && !said.contains("hunter2"), "{said}");
+        let error = properties.millis("linger.ms", 5).unwrap_err().to_string();
+        assert!(error.starts_with("linger.ms must be") && !error.contains("hunter2"), "{error}");
     }
 }

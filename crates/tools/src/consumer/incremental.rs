@@ -31,9 +31,9 @@ pub struct Incremental {
 impl Incremental {
     /// `None` for a member of the classic protocol.
     pub fn new(properties: &Properties) -> Result<Option<Self>, PropertyError> {
-        let is_chosen = properties.choice("group.protocol", &[("classic", false), ("consumer", true)])?;
+        let is_enabled = properties.choice("group.protocol", &[("classic", false), ("consumer", true)])?;
         let assignor = properties.text("group.remote.assignor").map(Str::from);
-        Ok(is_chosen.then(|| Self { assignor, ..Self::default() }))
+        Ok(is_enabled.then(|| Self { assignor, ..Self::default() }))
     }
 
     /// Always sends the full member state, so that a lost response does no harm. Returns the heartbeat
@@ -43,9 +43,9 @@ impl Incremental {
         member: &mut Member,
         client: &Client,
         topics: Vec<Str>,
-        reads: &[TopicPartition],
+        owned: &[TopicPartition],
     ) -> Result<Duration> {
-        let owned = |name: Str, partitions| {
+        let topic_entry = |name: Str, partitions| {
             let topic_id = self.topic_ids.get(&name).copied().unwrap_or_default();
             TopicPartitions { topic_id, partitions, ..Default::default() }
         };
@@ -53,23 +53,25 @@ impl Incremental {
             rebalance_timeout_ms: i32::try_from(member.rebalance_timeout.as_millis()).unwrap_or(i32::MAX),
             subscribed_topic_names: Some(topics),
             server_assignor: self.assignor.clone(),
-            topic_partitions: Some(numbers_by_topic(reads, owned)),
+            topic_partitions: Some(numbers_by_topic(owned, topic_entry)),
             ..request(member, member.generation.max(JOIN))
         };
 
-        let answer = client.ask_coordinator(&member.group, &request, |it| it.error_code).await?;
-        check(answer.error_code, answer.error_message.as_ref())?;
-        member.generation = answer.member_epoch;
+        let response =
+            client.ask_coordinator(&member.group, &request, |response| response.error_code).await?;
+        check(response.error_code, response.error_message.as_ref())?;
+        member.generation = response.member_epoch;
 
-        let topics = answer.assignment.unwrap_or_default().topic_partitions;
+        let topics = response.assignment.unwrap_or_default().topic_partitions;
         if topics.iter().any(|topic| self.name_of(topic.topic_id).is_none()) {
-            self.topic_ids.extend(client.all_topics().await?.into_iter().map(|it| (it.name, it.id)));
+            self.topic_ids.extend(client.all_topics().await?.into_iter().map(|topic| (topic.name, topic.id)));
         }
-        let named = topics.iter().filter_map(|it| Some((self.name_of(it.topic_id)?, &it.partitions)));
+        let named =
+            topics.iter().filter_map(|topic| Some((self.name_of(topic.topic_id)?, &topic.partitions)));
         self.told =
-            named.flat_map(|(name, all)| all.iter().map(|it| TopicPartition::new(name, *it))).collect();
+            named.flat_map(|(name, all)| all.iter().map(|index| TopicPartition::new(name, *index))).collect();
 
-        Ok(Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into()))
+        Ok(Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into()))
     }
 
     fn name_of(&self, id: Uuid) -> Option<&Str> {
@@ -81,7 +83,7 @@ impl Incremental {
 pub async fn leave(member: &Member, client: &Client) -> Result<()> {
     if member.generation > JOIN {
         let request = request(member, if member.instance_id.is_some() { AWAY } else { LEAVE });
-        client.ask_coordinator(&member.group, &request, |it| it.error_code).await?;
+        client.ask_coordinator(&member.group, &request, |response| response.error_code).await?;
     }
     Ok(())
 }
@@ -101,7 +103,7 @@ impl Consumer {
             Err(error) if is_outdated(&error) => {
                 // A fenced member cannot commit. It rejoins without partitions.
                 self.member.iter_mut().for_each(|member| member.generation = JOIN);
-                self.incremental.iter_mut().for_each(|it| it.told.clear());
+                self.incremental.iter_mut().for_each(|state| state.told.clear());
                 Ok(Some(Rebalance::Revoked(self.read_only(&BTreeSet::new(), &BTreeMap::new()))))
             }
             change => Ok(change?),
@@ -117,33 +119,38 @@ impl Consumer {
             self.commit().await?;
         }
 
-        let reads: Vec<_> = self.fetcher.partitions().cloned().collect();
+        let owned: Vec<_> = self.fetcher.partitions().cloned().collect();
         let Some((member, incremental)) = self.member.as_mut().zip(self.incremental.as_mut()) else {
             return Ok(None);
         };
         if self.heartbeat.is_due() {
             let topics = self.joined.clone().unwrap_or_default();
-            self.heartbeat = Chore::new(incremental.heartbeat(member, &self.client, topics, &reads).await?);
+            self.heartbeat = Chore::new(incremental.heartbeat(member, &self.client, topics, &owned).await?);
         }
 
         let group = member.group.clone();
-        let told = incremental.told.clone();
-        if reads.iter().any(|it| !told.contains(it)) {
+        let target = incremental.told.clone();
+        if owned.iter().any(|partition| !target.contains(partition)) {
             if self.auto_commit.is_some() {
                 self.commit().await?;
             }
-            let kept = reads.into_iter().filter(|it| told.contains(it)).collect();
+            let kept = owned.into_iter().filter(|partition| target.contains(partition)).collect();
             return Ok(Some(Rebalance::Revoked(self.read_only(&kept, &BTreeMap::new()))));
         }
 
-        let new: Vec<_> = told.iter().filter(|it| !reads.contains(it)).cloned().collect();
+        let new: Vec<_> = target.iter().filter(|partition| !owned.contains(partition)).cloned().collect();
         if new.is_empty() {
             return Ok(None);
         }
 
-        let committed =
-            self.client.committed(&group).await?.into_iter().map(|(it, at)| (it, at.offset)).collect();
-        self.read_only(&told, &committed);
+        let committed = self
+            .client
+            .committed(&group)
+            .await?
+            .into_iter()
+            .map(|(partition, commit)| (partition, commit.offset))
+            .collect();
+        self.read_only(&target, &committed);
         Ok(Some(Rebalance::Assigned(new)))
     }
 
@@ -151,17 +158,22 @@ impl Consumer {
     /// keep their position. Returns the revoked partitions.
     fn read_only(
         &mut self,
-        wanted: &BTreeSet<TopicPartition>,
+        target: &BTreeSet<TopicPartition>,
         committed: &BTreeMap<TopicPartition, i64>,
     ) -> Vec<TopicPartition> {
-        let reached = self.fetcher.offsets();
-        let given_up = self.fetcher.partitions().filter(|it| !wanted.contains(it));
-        let given_up = given_up.cloned().collect();
+        let offsets = self.fetcher.offsets();
+        let revoked = self.fetcher.partitions().filter(|partition| !target.contains(partition));
+        let revoked = revoked.cloned().collect();
 
-        let position =
-            |it| reached.get(it).or(committed.get(it)).map_or(Position::Reset, |at| Position::Offset(*at));
-        self.fetcher.assign(wanted.iter().map(|it| (it.clone(), position(it))).collect());
+        let position = |partition| {
+            offsets
+                .get(partition)
+                .or(committed.get(partition))
+                .map_or(Position::Reset, |offset| Position::Offset(*offset))
+        };
+        self.fetcher
+            .assign(target.iter().map(|partition| (partition.clone(), position(partition))).collect());
         self.heartbeat = Chore::new(Duration::ZERO);
-        given_up
+        revoked
     }
 }

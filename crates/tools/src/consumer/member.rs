@@ -52,15 +52,15 @@ pub fn is_outdated(error: &ClientError) -> bool {
 
 /// Fetches the partition counts. Skips topics that do not exist.
 pub async fn sizes(client: &Client, topics: &[Str], create: bool) -> Result<Sizes> {
-    let mut sizes = Sizes::new();
+    let mut counts = Sizes::new();
     for (name, found) in client.metadata(Some(topics), create).await? {
         match found {
-            Ok(topic) => drop(sizes.insert(name, topic.partitions.len())),
-            Err(refusal) if refusal.code.is_retriable() => {}
-            Err(refusal) => return Err(refusal.into()),
+            Ok(topic) => drop(counts.insert(name, topic.partitions.len())),
+            Err(error) if error.code.is_retriable() => {}
+            Err(error) => return Err(error.into()),
         }
     }
-    Ok(sizes)
+    Ok(counts)
 }
 
 fn framed(message: &impl Message) -> Result<Bytes> {
@@ -75,7 +75,7 @@ impl Member {
             .text(key)
             .unwrap_or("RangeAssignor")
             .split(',')
-            .filter_map(|it| Assignor::of_class(it.trim()))
+            .filter_map(|class| Assignor::of_class(class.trim()))
             .collect();
         if assignors.is_empty() {
             return Err(PropertyError::value(key, "must name RangeAssignor or RoundRobinAssignor"));
@@ -117,8 +117,8 @@ impl Member {
     ) -> Result<Vec<TopicPartition>> {
         let metadata =
             framed(&ConsumerProtocolSubscription { topics: topics.to_vec(), ..Default::default() })?;
-        let protocol = |it: &Assignor| JoinGroupRequestProtocol {
-            name: it.name().into(),
+        let protocol = |assignor: &Assignor| JoinGroupRequestProtocol {
+            name: assignor.name().into(),
             metadata: metadata.clone(),
             ..Default::default()
         };
@@ -166,25 +166,31 @@ impl Member {
     ) -> Result<Vec<SyncGroupRequestAssignment>> {
         // Sort static members first, by instance ID, so that they keep their partitions when their member ID
         // changes.
-        joined.members.sort_by_key(|it| {
-            (it.group_instance_id.is_none(), it.group_instance_id.clone(), it.member_id.clone())
+        joined.members.sort_by_key(|member| {
+            (member.group_instance_id.is_none(), member.group_instance_id.clone(), member.member_id.clone())
         });
 
-        let read =
-            joined.members.iter().map(|it| versioned::<ConsumerProtocolSubscription>(it.metadata.clone()));
-        let subscriptions: Vec<_> = read.map(|it| it.unwrap_or_default().topics).collect();
+        let decoded = joined
+            .members
+            .iter()
+            .map(|member| versioned::<ConsumerProtocolSubscription>(member.metadata.clone()));
+        let subscriptions: Vec<_> =
+            decoded.map(|subscription| subscription.unwrap_or_default().topics).collect();
         let topics = Vec::from_iter(subscriptions.iter().flatten().cloned().collect::<BTreeSet<_>>());
         let sizes = sizes(client, &topics, false).await?;
 
-        let assignor = self.assignors.iter().find(|it| joined.protocol_name.as_deref() == Some(it.name()));
-        let shares = assignor.filter(|_| !joined.skip_assignment).map(|it| it.assign(&subscriptions, &sizes));
+        let assignor =
+            self.assignors.iter().find(|assignor| joined.protocol_name.as_deref() == Some(assignor.name()));
+        let member_partitions = assignor
+            .filter(|_| !joined.skip_assignment)
+            .map(|assignor| assignor.assign(&subscriptions, &sizes));
         self.divided = Some((topics, sizes));
 
         let topic = |topic, partitions| consumer_protocol_assignment::TopicPartition { topic, partitions };
-        let assignments =
-            joined.members.into_iter().zip(shares.unwrap_or_default()).map(|(member, share)| {
+        let assignments = joined.members.into_iter().zip(member_partitions.unwrap_or_default()).map(
+            |(member, partitions)| {
                 let assignment = framed(&ConsumerProtocolAssignment {
-                    assigned_partitions: numbers_by_topic(&share, topic),
+                    assigned_partitions: numbers_by_topic(&partitions, topic),
                     ..Default::default()
                 })?;
                 Ok(SyncGroupRequestAssignment {
@@ -192,7 +198,8 @@ impl Member {
                     assignment,
                     ..Default::default()
                 })
-            });
+            },
+        );
         assignments.collect()
     }
 
@@ -208,7 +215,10 @@ impl Member {
             group_instance_id,
             ..Default::default()
         };
-        Ok(check(client.ask_coordinator(&self.group, &request, |it| it.error_code).await?.error_code, None)?)
+        Ok(check(
+            client.ask_coordinator(&self.group, &request, |response| response.error_code).await?.error_code,
+            None,
+        )?)
     }
 
     /// Commits offsets with the current generation.
@@ -216,14 +226,14 @@ impl Member {
         let group_id = self.group.clone();
         let member_id = self.id.clone();
         let group_instance_id = self.instance_id.clone();
-        let who = OffsetCommitRequest {
+        let template = OffsetCommitRequest {
             group_id,
             generation_id_or_member_epoch: self.generation,
             member_id,
             group_instance_id,
             ..Default::default()
         };
-        client.commit(who, offsets).await
+        client.commit(template, offsets).await
     }
 
     /// Leaves the group, unless the member is static: its next instance must get the same partitions.
@@ -231,7 +241,7 @@ impl Member {
         if self.instance_id.is_none() && !self.id.is_empty() {
             let members = vec![MemberIdentity { member_id: self.id.clone(), ..Default::default() }];
             let request = LeaveGroupRequest { group_id: self.group.clone(), members, ..Default::default() };
-            client.ask_coordinator(&self.group, &request, |it| it.error_code).await?;
+            client.ask_coordinator(&self.group, &request, |response| response.error_code).await?;
         }
         Ok(())
     }

@@ -55,8 +55,8 @@ struct Chore {
 }
 
 impl Chore {
-    fn new(every: Duration) -> Self {
-        Self { every, due: Instant::now() + every }
+    fn new(interval: Duration) -> Self {
+        Self { every: interval, due: Instant::now() + interval }
     }
 
     /// Returns whether the task is due, and if so restarts the interval.
@@ -98,8 +98,8 @@ impl Consumer {
         let client = Rc::new(Client::new(properties)?);
         let mut fetcher = Fetcher::new(Rc::clone(&client), properties)?;
         let mut member = match &subscription {
-            Subscription::Partition(it, position) => {
-                fetcher.assign(BTreeMap::from([(it.clone(), *position)]));
+            Subscription::Partition(partition, position) => {
+                fetcher.assign(BTreeMap::from([(partition.clone(), *position)]));
                 None
             }
             _ => Some(Member::new(properties)?),
@@ -110,7 +110,7 @@ impl Consumer {
             member.id = member_id();
         }
 
-        let commits = Chore::new(properties.millis("auto.commit.interval.ms", 5000)?);
+        let commit_timer = Chore::new(properties.millis("auto.commit.interval.ms", 5000)?);
         Ok(Self {
             client,
             fetcher,
@@ -120,7 +120,7 @@ impl Consumer {
             joined: None,
             creates_topics: properties.get("allow.auto.create.topics", true)?,
             heartbeat: Chore::new(properties.millis("heartbeat.interval.ms", 3000)?),
-            auto_commit: properties.get("enable.auto.commit", true)?.then_some(commits),
+            auto_commit: properties.get("enable.auto.commit", true)?.then_some(commit_timer),
             survey: Chore::new(properties.millis("metadata.max.age.ms", 300_000)?),
         })
     }
@@ -157,7 +157,7 @@ impl Consumer {
     }
 
     /// Commits if auto-commit is enabled, and leaves the group. Returns the revoked partitions.
-    pub async fn close(mut self, patience: Duration) -> anyhow::Result<Vec<TopicPartition>> {
+    pub async fn close(mut self, close_timeout: Duration) -> anyhow::Result<Vec<TopicPartition>> {
         let closing = async {
             let revoked = self.revoke().await?;
             match &self.member {
@@ -170,7 +170,7 @@ impl Consumer {
             Ok(revoked)
         };
 
-        let closed = tokio::time::timeout(patience, closing).await;
+        let closed = tokio::time::timeout(close_timeout, closing).await;
         self.fetcher.close().await;
         closed.map_err(|_| {
             anyhow::anyhow!(
@@ -183,9 +183,9 @@ impl Consumer {
     /// Sends heartbeats and auto-commits when due. Returns false if the topics have changed, which requires a
     /// rebalance.
     async fn attend(&mut self) -> Result<bool> {
-        let beats = self.heartbeat.is_due();
+        let is_heartbeat_due = self.heartbeat.is_due();
         let Some(member) = &self.member else { return Ok(true) };
-        if beats {
+        if is_heartbeat_due {
             member.heartbeat(&self.client).await?;
         }
         if self.auto_commit.as_mut().is_some_and(Chore::is_due) {
@@ -193,13 +193,13 @@ impl Consumer {
         }
 
         // A member without partitions may be waiting for its topic to be created.
-        let is_waiting = beats && self.fetcher.partitions().next().is_none();
+        let is_waiting = is_heartbeat_due && self.fetcher.partitions().next().is_none();
         if !self.survey.is_due() && !is_waiting {
             return Ok(true);
         }
 
         let is_resized = match &member.divided {
-            Some((topics, divided)) => sizes(&self.client, topics, false).await? != *divided,
+            Some((topics, counts)) => sizes(&self.client, topics, false).await? != *counts,
             None => false,
         };
         Ok(!is_resized && self.joined == Some(self.topics().await?))
@@ -213,7 +213,9 @@ impl Consumer {
             }
             Subscription::Pattern(pattern) => {
                 let all = self.client.all_topics().await?.into_iter();
-                all.filter(|it| !it.is_internal && pattern.is_match(&it.name)).map(|it| it.name).collect()
+                all.filter(|topic| !topic.is_internal && pattern.is_match(&topic.name))
+                    .map(|topic| topic.name)
+                    .collect()
             }
             Subscription::Partition(..) => Vec::new(),
         })
@@ -225,9 +227,11 @@ impl Consumer {
         let assigned = member.join(&self.client, &topics).await?;
 
         let committed = self.client.committed(&member.group).await?;
-        let position =
-            |it| committed.get(it).map_or(Position::Reset, |committed| Position::Offset(committed.offset));
-        self.fetcher.assign(assigned.iter().map(|it| (it.clone(), position(it))).collect());
+        let position = |partition| {
+            committed.get(partition).map_or(Position::Reset, |committed| Position::Offset(committed.offset))
+        };
+        self.fetcher
+            .assign(assigned.iter().map(|partition| (partition.clone(), position(partition))).collect());
         self.joined = Some(topics);
         Ok(assigned)
     }

@@ -72,17 +72,20 @@ impl ConsumerSession {
         let first = self.full_requests % named.len().max(1);
         named.rotate_left(first);
 
-        let entries = named.iter().filter_map(|it| {
-            let partition = it.partition;
-            let fetch_offset = self.offset(it)?;
-            Some((*it, FetchPartition { partition, fetch_offset, partition_max_bytes, ..Default::default() }))
+        let entries = named.iter().filter_map(|topic_partition| {
+            let partition = topic_partition.partition;
+            let fetch_offset = self.offset(topic_partition)?;
+            Some((
+                *topic_partition,
+                FetchPartition { partition, fetch_offset, partition_max_bytes, ..Default::default() },
+            ))
         });
         let mut topics =
             by_topic(entries, |topic, partitions| FetchTopic { topic, partitions, ..Default::default() });
         let first = self.full_requests % topics.len().max(1);
         topics.rotate_left(first);
 
-        let removed = named.into_iter().filter(|it| self.offset(it).is_none());
+        let removed = named.into_iter().filter(|partition| self.offset(partition).is_none());
         let forgotten_topics_data = numbers_by_topic(removed, |topic, partitions| ForgottenTopic {
             topic,
             partitions,
@@ -117,8 +120,9 @@ mod tests {
     /// The session ID and epoch, the named partitions and the forgotten ones.
     fn next(session: &mut ConsumerSession) -> (i32, i32, Vec<i32>, Vec<i32>) {
         let request = session.request(&FetchRequest::default(), 1).unwrap();
-        let named = request.topics.into_iter().flat_map(|it| it.partitions).map(|it| it.partition);
-        let forgotten = request.forgotten_topics_data.into_iter().flat_map(|it| it.partitions);
+        let named =
+            request.topics.into_iter().flat_map(|topic| topic.partitions).map(|entry| entry.partition);
+        let forgotten = request.forgotten_topics_data.into_iter().flat_map(|topic| topic.partitions);
         (request.session_id, request.session_epoch, named.collect(), forgotten.collect())
     }
 

@@ -23,8 +23,8 @@ impl<T> Lane<T> {
     }
 
     /// Whether another request can be sent. Re-authentication must wait until no request is in flight.
-    pub fn has_room(&self, most: usize) -> bool {
-        self.is_idle() || (self.under_way.len() < most && !self.connection.is_login_due())
+    pub fn has_room(&self, max_in_flight: usize) -> bool {
+        self.is_idle() || (self.under_way.len() < max_in_flight && !self.connection.is_login_due())
     }
 
     /// Sends a request and moves `batches` to the in-flight queue. The caller keeps them on failure and with
@@ -45,8 +45,8 @@ impl<T> Lane<T> {
     /// Cancel safe.
     pub async fn answer(&mut self) -> Result<(ProduceResponse, Vec<Batch<T>>)> {
         let Some((sent, _)) = self.under_way.front() else { return std::future::pending().await };
-        let answer = self.connection.receive(sent).await?;
-        Ok((answer, self.under_way.pop_front().map(|(_, batches)| batches).unwrap_or_default()))
+        let response = self.connection.receive(sent).await?;
+        Ok((response, self.under_way.pop_front().map(|(_, batches)| batches).unwrap_or_default()))
     }
 
     /// Closes the connection. Returns the unacknowledged batches in send order.

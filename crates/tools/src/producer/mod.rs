@@ -61,19 +61,19 @@ impl<T> Producer<T> {
         let now = Instant::now();
         client.patience = settings.max_block;
 
-        let needs_identity = settings.is_idempotent;
+        let needs_producer_id = settings.is_idempotent;
         let queues = Queues::new(settings, usize::try_from(crate::java::now()).unwrap_or_default());
-        let lanes = BTreeMap::new();
+        let connections = BTreeMap::new();
         let failed = Vec::new();
         let delivered = Vec::new();
         let mut producer = Self {
             client,
             topic: topic.into(),
             queues,
-            lanes,
+            lanes: connections,
             failed,
             delivered,
-            needs_identity,
+            needs_identity: needs_producer_id,
             transaction: None,
             is_flushing: false,
             looked: now,
@@ -136,7 +136,7 @@ impl<T> Producer<T> {
             self.dispatch().await?;
             tokio::select! {
                 biased;
-                ended = &mut other => return Ok(Some(ended)),
+                output = &mut other => return Ok(Some(output)),
                 () = std::future::ready(()), if !self.delivered.is_empty() => {}
                 _ = self.wait() => {}
             }
@@ -146,9 +146,10 @@ impl<T> Producer<T> {
 
     /// Drives the producer until the next record is due at `rate` records per second. Returns false if
     /// outcomes became available first. A `rate` that is not positive means no limit.
-    pub async fn keep_rate(&mut self, rate: f64, began: Instant, sent: u64) -> anyhow::Result<bool> {
-        let due =
-            Duration::try_from_secs_f64(sent as f64 / rate).ok().and_then(|after| began.checked_add(after));
+    pub async fn keep_rate(&mut self, rate: f64, started_at: Instant, sent: u64) -> anyhow::Result<bool> {
+        let due = Duration::try_from_secs_f64(sent as f64 / rate)
+            .ok()
+            .and_then(|after| started_at.checked_add(after));
         match due.filter(|due| *due > Instant::now()) {
             Some(due) => Ok(self.beside(sleep_until(due)).await?.is_some()),
             None => Ok(true),
@@ -163,9 +164,9 @@ impl<T> Producer<T> {
     /// Sends without lingering, and waits for progress.
     async fn hurry(&mut self) -> anyhow::Result<()> {
         self.is_flushing = true;
-        let held = self.queues.held();
+        let buffered = self.queues.held();
         self.dispatch().await?;
-        if self.queues.held() == held {
+        if self.queues.held() == buffered {
             self.wait().await;
         }
         self.is_flushing = false;
@@ -174,12 +175,13 @@ impl<T> Producer<T> {
 
     /// The brokers that can accept a request, each with the time at which a batch for it is ready.
     fn due(&self) -> impl Iterator<Item = (i32, Instant)> {
-        let Settings { linger, in_flight, .. } = self.queues.settings;
-        let has_room = move |id: &i32| {
-            !self.is_recovering() && self.lanes.get(id).is_none_or(|lane| lane.has_room(in_flight))
+        let Settings { linger, in_flight: max_in_flight, .. } = self.queues.settings;
+        let can_send = move |id: &i32| {
+            !self.is_recovering()
+                && self.lanes.get(id).is_none_or(|connection| connection.has_room(max_in_flight))
         };
         let due = self.queues.due(if self.is_flushing { Duration::ZERO } else { linger });
-        due.filter_map(move |(leader, at)| Some((leader.filter(has_room)?, at)))
+        due.filter_map(move |(leader, at)| Some((leader.filter(can_send)?, at)))
     }
 
     fn is_recovering(&self) -> bool {
@@ -220,10 +222,10 @@ impl<T> Producer<T> {
     }
 
     async fn submit(&mut self, broker: i32, batches: &mut Vec<Batch<T>>) -> Result<()> {
-        let lane = match self.lanes.entry(broker) {
-            Entry::Occupied(lane) => lane.into_mut(),
-            Entry::Vacant(place) => {
-                place.insert(Lane::new(self.client.connect(&self.client.address_of(broker)?).await?))
+        let connection = match self.lanes.entry(broker) {
+            Entry::Occupied(connection) => connection.into_mut(),
+            Entry::Vacant(slot) => {
+                slot.insert(Lane::new(self.client.connect(&self.client.address_of(broker)?).await?))
             }
         };
 
@@ -240,12 +242,13 @@ impl<T> Producer<T> {
 
         let acks = self.queues.settings.acks;
         let timeout_ms = self.client.timeout_ms();
-        let transactional_id = self.transaction.as_ref().map(|it| it.id.clone());
-        lane.submit(
-            &ProduceRequest { transactional_id, acks, timeout_ms, topic_data, ..Default::default() },
-            batches,
-        )
-        .await
+        let transactional_id = self.transaction.as_ref().map(|transaction| transaction.id.clone());
+        connection
+            .submit(
+                &ProduceRequest { transactional_id, acks, timeout_ms, topic_data, ..Default::default() },
+                batches,
+            )
+            .await
     }
 
     /// Handles the next response and returns true, or returns false when a batch or a refresh is due. Cancel
@@ -257,40 +260,41 @@ impl<T> Producer<T> {
             false => self.due().map(|(_, at)| at).chain([self.refresh_due()]).min(),
         };
 
-        let busy = self.lanes.iter_mut().filter(|(_, lane)| !lane.is_idle());
-        let answers: Vec<_> = busy.map(|(id, lane)| Box::pin(async { (*id, lane.answer().await) })).collect();
-        let (broker, answer) = tokio::select! {
+        let busy = self.lanes.iter_mut().filter(|(_, connection)| !connection.is_idle());
+        let responses: Vec<_> =
+            busy.map(|(id, connection)| Box::pin(async { (*id, connection.answer().await) })).collect();
+        let (broker, response) = tokio::select! {
             biased;
-            answer = async { select_all(answers).await.0 }, if !is_idle => answer,
+            response = async { select_all(responses).await.0 }, if !is_idle => response,
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => return false,
         };
 
-        match answer {
-            Ok((answer, batches)) => self.judge(&answer, batches),
+        match response {
+            Ok((response, batches)) => self.judge(&response, batches),
             Err(error) => self.close(broker, Vec::new(), &error),
         }
         true
     }
 
-    fn judge(&mut self, answer: &ProduceResponse, batches: Vec<Batch<T>>) {
-        let results = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+    fn judge(&mut self, response: &ProduceResponse, batches: Vec<Batch<T>>) {
+        let results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         let results: BTreeMap<_, _> =
-            results.filter_map(|it| Some((usize::try_from(it.index).ok()?, it))).collect();
+            results.filter_map(|result| Some((usize::try_from(result.index).ok()?, result))).collect();
 
         for batch in batches {
-            let unanswered = Err(Refusal::of(ErrorCode::UnknownServerError));
-            let outcome = results.get(&batch.partition).map_or(unanswered, |it| {
-                check(it.error_code, it.error_message.as_ref()).map(|()| it.base_offset)
+            let missing = Err(Refusal::of(ErrorCode::UnknownServerError));
+            let outcome = results.get(&batch.partition).map_or(missing, |result| {
+                check(result.error_code, result.error_message.as_ref()).map(|()| result.base_offset)
             });
             match outcome {
                 Ok(offset) => self.settle(batch, &Ok(offset)),
-                Err(refusal) => self.refused(batch, refusal),
+                Err(error) => self.refused(batch, error),
             }
         }
     }
 
-    fn refused(&mut self, batch: Batch<T>, refusal: Refusal) {
-        match refusal.code {
+    fn refused(&mut self, batch: Batch<T>, error: Refusal) {
+        match error.code {
             ErrorCode::DuplicateSequenceNumber => self.settle(batch, &Ok(-1)),
             ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId => {
                 // This is expected after an earlier batch of the partition failed. Otherwise, the broker has
@@ -298,15 +302,15 @@ impl<T> Producer<T> {
                 self.needs_identity |= self.failed.iter().all(|other| other.partition != batch.partition);
                 self.failed.push(batch);
             }
-            _ => self.try_again(batch, &refusal.into()),
+            _ => self.try_again(batch, &error.into()),
         }
     }
 
     /// Closes a broker's connection. Retries its in-flight batches before the `unsent` batches.
     fn close(&mut self, broker: i32, unsent: Vec<Batch<T>>, error: &ClientError) {
         self.client.warn(error);
-        let unanswered = self.lanes.remove(&broker).into_iter().flat_map(Lane::close);
-        unanswered.chain(unsent).for_each(|batch| self.try_again(batch, error));
+        let in_flight = self.lanes.remove(&broker).into_iter().flat_map(Lane::close);
+        in_flight.chain(unsent).for_each(|batch| self.try_again(batch, error));
     }
 
     fn try_again(&mut self, batch: Batch<T>, error: &ClientError) {
@@ -328,12 +332,12 @@ impl<T> Producer<T> {
         self.settle(batch, &Err(reason.into()));
     }
 
-    fn settle(&mut self, batch: Batch<T>, first: &Result<i64, Str>) {
+    fn settle(&mut self, batch: Batch<T>, base_offset: &Result<i64, Str>) {
         self.queues.release(&batch);
         let outcome = |nth| {
-            first
-                .clone()
-                .map(|first| (batch.partition, if first < 0 { -1 } else { first.saturating_add(nth) }))
+            base_offset.clone().map(|base_offset| {
+                (batch.partition, if base_offset < 0 { -1 } else { base_offset.saturating_add(nth) })
+            })
         };
         self.delivered.extend((0..).zip(batch.tags).map(|(nth, tag)| (tag, outcome(nth))));
     }
@@ -341,14 +345,14 @@ impl<T> Producer<T> {
     /// Refreshes the partition leaders, and obtains a new producer ID if needed.
     async fn refresh(&mut self) -> Result<()> {
         let client = &self.client;
-        let find = async || {
+        let fetch_topic = async || {
             let found =
                 client.metadata(Some(std::slice::from_ref(&self.topic)), true).await?.into_values().next();
             let found = found.transpose()?.filter(|topic| !topic.partitions.is_empty());
             Ok(found.ok_or(Refusal::of(ErrorCode::LeaderNotAvailable))?)
         };
-        let topic = client.retry(find).await?;
-        self.queues.set_leaders(&Vec::from_iter(topic.partitions.values().map(|it| it.leader)));
+        let topic = client.retry(fetch_topic).await?;
+        self.queues.set_leaders(&Vec::from_iter(topic.partitions.values().map(|partition| partition.leader)));
         self.refreshed = Some(Instant::now());
 
         if self.needs_identity && self.lanes.values().all(Lane::is_idle) {
@@ -357,17 +361,18 @@ impl<T> Producer<T> {
                 return Err(transaction.broken().into());
             }
 
-            let ask = async || {
-                let answer = client
+            let init_producer_id = async || {
+                let response = client
                     .ask(&InitProducerIdRequest {
                         transactional_id: None,
                         transaction_timeout_ms: i32::MAX,
                         ..Default::default()
                     })
                     .await?;
-                Ok(check(answer.error_code, None).map(|()| (answer.producer_id, answer.producer_epoch))?)
+                Ok(check(response.error_code, None)
+                    .map(|()| (response.producer_id, response.producer_epoch))?)
             };
-            self.queues.set_identity(client.retry(ask).await?);
+            self.queues.set_identity(client.retry(init_producer_id).await?);
             self.needs_identity = false;
         }
         Ok(())

@@ -67,9 +67,10 @@ impl<T> Batch<T> {
         self.identity = identity;
 
         if let Some(builder) = self.open.take() {
-            let packed = |body: &[u8]| anyhow::Ok(compress(settings.compression, settings.levels, body)?);
+            let compress_body =
+                |body: &[u8]| anyhow::Ok(compress(settings.compression, settings.levels, body)?);
             let builder = builder.producer(id, epoch, sequence).transactional(settings.is_transactional);
-            self.sealed = builder.build_with(settings.compression, packed)?;
+            self.sealed = builder.build_with(settings.compression, compress_body)?;
             return Ok(());
         }
 
@@ -116,7 +117,7 @@ impl<T> Queues<T> {
         self.partitions
             .iter_mut()
             .enumerate()
-            .for_each(|(at, queue)| queue.leader = leaders.get(at).copied().flatten());
+            .for_each(|(index, queue)| queue.leader = leaders.get(index).copied().flatten());
     }
 
     /// Sets the producer ID and epoch, and resets all sequence numbers.
@@ -174,13 +175,15 @@ impl<T> Queues<T> {
     /// leaderless partitions.
     fn sticky(&mut self, size: usize) -> usize {
         let count = self.partitions.len().max(1);
-        let (at, filled) = self.sticky;
-        let is_led = |at: &usize| self.partitions.get(*at).is_some_and(|queue| queue.leader.is_some());
-        let moves_on = filled > 0 && filled + size > self.settings.batch_size;
-        let first = at % count + usize::from(moves_on);
-        let chosen = (first..first + count).map(|at| at % count).find(is_led).unwrap_or(first % count);
+        let (current, filled) = self.sticky;
+        let has_leader =
+            |index: &usize| self.partitions.get(*index).is_some_and(|queue| queue.leader.is_some());
+        let should_switch = filled > 0 && filled + size > self.settings.batch_size;
+        let first = current % count + usize::from(should_switch);
+        let chosen =
+            (first..first + count).map(|index| index % count).find(has_leader).unwrap_or(first % count);
 
-        self.sticky = (chosen, if moves_on { size } else { filled + size });
+        self.sticky = (chosen, if should_switch { size } else { filled + size });
         chosen
     }
 
@@ -228,12 +231,12 @@ impl<T> Queues<T> {
 
     /// Removes the batches that have exceeded `delivery.timeout.ms`.
     pub fn expired(&mut self, now: Instant) -> Vec<Batch<T>> {
-        let is_late = |batch: &mut Batch<T>| batch.began + self.settings.delivery_timeout <= now;
-        let mut late = Vec::new();
+        let is_expired = |batch: &mut Batch<T>| batch.began + self.settings.delivery_timeout <= now;
+        let mut expired = Vec::new();
         for queue in &mut self.partitions {
-            late.extend(std::iter::from_fn(|| queue.batches.pop_front_if(is_late)));
+            expired.extend(std::iter::from_fn(|| queue.batches.pop_front_if(is_expired)));
         }
-        late
+        expired
     }
 
     /// Releases the buffer memory of a completed batch.
@@ -261,14 +264,14 @@ mod tests {
 
     fn next(queues: &mut Queues<u8>) -> (Batch<u8>, (u8, i64, i32)) {
         let batch = queues.take(1).unwrap().pop().unwrap();
-        let read = ottla_wire::batch::Batch::parse(batch.bytes()).unwrap();
-        read.verify_crc().unwrap();
-        let seen = (batch.tags[0], read.header.producer_id, read.header.base_sequence);
+        let parsed = ottla_wire::batch::Batch::parse(batch.bytes()).unwrap();
+        parsed.verify_crc().unwrap();
+        let seen = (batch.tags[0], parsed.header.producer_id, parsed.header.base_sequence);
         (batch, seen)
     }
 
     #[test]
-    fn batches_that_come_back_keep_order_and_sequence_until_the_id_changes() {
+    fn retried_batches_keep_order_and_sequence_until_the_producer_id_changes() {
         let mut queues = queues(&[Some(1)], 3);
         let sent = [(); 2].map(|()| next(&mut queues).0);
         queues.put_back(sent.into());
@@ -278,9 +281,9 @@ mod tests {
         queues.release(&first);
         queues.put_back(vec![second, third]);
         queues.set_identity((8, 0));
-        let again = [(); 2].map(|()| next(&mut queues));
-        assert_eq!(again.each_ref().map(|it| it.1), [(1, 8, 0), (2, 8, 1)]);
-        again.iter().for_each(|it| queues.release(&it.0));
+        let retried = [(); 2].map(|()| next(&mut queues));
+        assert_eq!(retried.each_ref().map(|entry| entry.1), [(1, 8, 0), (2, 8, 1)]);
+        retried.iter().for_each(|entry| queues.release(&entry.0));
         assert_eq!(queues.held(), 0);
     }
 
@@ -288,7 +291,7 @@ mod tests {
     fn records_without_a_key_avoid_a_partition_without_a_leader() {
         let queues = queues(&[Some(1), None, Some(2)], 4);
         assert_eq!(
-            queues.due(std::time::Duration::ZERO).map(|it| it.0).collect::<Vec<_>>(),
+            queues.due(std::time::Duration::ZERO).map(|entry| entry.0).collect::<Vec<_>>(),
             [Some(1), Some(2)]
         );
     }

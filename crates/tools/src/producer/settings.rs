@@ -42,8 +42,8 @@ impl Settings {
 
         let acks = properties.choice("acks", &[("all", -1), ("-1", -1), ("0", 0), ("1", 1)])?;
         let retries = properties.get("retries", u32::MAX)?;
-        let in_flight = properties.get("max.in.flight.requests.per.connection", REMEMBERED)?.max(1);
-        let can_be_idempotent = acks == -1 && retries > 0 && in_flight <= REMEMBERED;
+        let max_in_flight = properties.get("max.in.flight.requests.per.connection", REMEMBERED)?.max(1);
+        let can_be_idempotent = acks == -1 && retries > 0 && max_in_flight <= REMEMBERED;
         let is_idempotent = properties.get("enable.idempotence", can_be_idempotent)?;
         if is_idempotent && !can_be_idempotent {
             return Err(PropertyError::value(
@@ -52,21 +52,21 @@ impl Settings {
             ));
         }
 
-        let usual = CompressionLevels::default();
+        let defaults = CompressionLevels::default();
         Ok(Self {
             acks,
             is_idempotent,
             is_transactional: false,
             compression: properties
-                .choice("compression.type", &Compression::ALL.map(|it| (it.name(), it)))?,
+                .choice("compression.type", &Compression::ALL.map(|codec| (codec.name(), codec)))?,
             levels: CompressionLevels {
-                gzip: properties.get("compression.gzip.level", usual.gzip)?,
-                zstd: properties.get("compression.zstd.level", usual.zstd)?,
+                gzip: properties.get("compression.gzip.level", defaults.gzip)?,
+                zstd: properties.get("compression.zstd.level", defaults.zstd)?,
             },
             batch_size: properties.get("batch.size", 16 << 10)?,
             buffer_memory: properties.get("buffer.memory", 32 << 20)?,
             max_request_size: properties.get("max.request.size", 1 << 20)?,
-            in_flight,
+            in_flight: max_in_flight,
             retries,
             linger: properties.millis("linger.ms", 5)?,
             delivery_timeout: properties.millis("delivery.timeout.ms", 120_000)?,

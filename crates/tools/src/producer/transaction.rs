@@ -52,7 +52,7 @@ impl<T> Producer<T> {
     /// Commits the open transaction if it is at least `duration` old.
     pub async fn commit_after(&mut self, duration: Duration, now: Instant) -> anyhow::Result<()> {
         let Some(transaction) = &mut self.transaction else { return Ok(()) };
-        if transaction.began.take_if(|began| now - *began >= duration).is_none() {
+        if transaction.began.take_if(|started_at| now - *started_at >= duration).is_none() {
             return Ok(());
         }
 

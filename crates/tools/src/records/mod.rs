@@ -68,9 +68,9 @@ pub fn control(record: &BatchRecord) -> anyhow::Result<String> {
     match (2..)
         .zip(CONTROL)
         .find(|(known, _)| *known == kind)
-        .and_then(|(_, (word, name))| Some((word, Schema::named(name)?)))
+        .and_then(|(_, (label, name))| Some((label, Schema::named(name)?)))
     {
-        Some((word, schema)) => Ok(format!("{word} {}", schema.read(value, version)?)),
+        Some((label, schema)) => Ok(format!("{label} {}", schema.read(value, version)?)),
         None => Ok(format!("controlType: UNKNOWN({kind})")),
     }
 }
@@ -108,15 +108,15 @@ impl CoordinatorRecord {
     /// Decodes a `__transaction_state` record. Returns `None` for an unknown type.
     pub fn of_transactions(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
         let schemas = Schema::named("TransactionLogKey").zip(Schema::named("TransactionLogValue"));
-        let mut read = Self::read(record, |kind| schemas.filter(|_| kind == 0))?;
+        let mut decoded = Self::read(record, |kind| schemas.filter(|_| kind == 0))?;
 
-        let value = read.as_mut().and_then(|it| it.value.as_mut());
+        let value = decoded.as_mut().and_then(|decoded| decoded.value.as_mut());
         if let Some(state) = value.and_then(|(_, fields)| fields.field("transactionStatus")) {
             let number = state.to_string();
-            let name = number.parse().ok().and_then(|at: usize| TRANSACTION_STATES.get(at));
+            let name = number.parse().ok().and_then(|index: usize| TRANSACTION_STATES.get(index));
             *state = Json::of(name.copied().unwrap_or(&number));
         }
-        Ok(read)
+        Ok(decoded)
     }
 
     fn read(
@@ -124,13 +124,13 @@ impl CoordinatorRecord {
         schemas: impl Fn(i16) -> Option<(&'static Schema, &'static Schema)>,
     ) -> anyhow::Result<Option<Self>> {
         let (kind, key) = split_prefix(record.key.clone().context("the record has no key")?)?;
-        let Some((of_key, of_value)) = schemas(kind) else { return Ok(None) };
+        let Some((key_schema, value_schema)) = schemas(kind) else { return Ok(None) };
 
         let value = record.value.clone().map(|value| {
             let (version, body) = split_prefix(value)?;
-            anyhow::Ok((version, of_value.read(body, version)?))
+            anyhow::Ok((version, value_schema.read(body, version)?))
         });
-        Ok(Some(Self { kind, key: of_key.read(key, 0)?, value: value.transpose()? }))
+        Ok(Some(Self { kind, key: key_schema.read(key, 0)?, value: value.transpose()? }))
     }
 
     /// Replaces the raw subscription and assignment of each classic consumer group member with the decoded

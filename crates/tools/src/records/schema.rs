@@ -180,8 +180,8 @@ impl Reader<'_> {
             "string" => Json::of(d.nullable_string(self.is_flexible)?.as_deref()),
             "bytes" => d.nullable_bytes(self.is_flexible)?.map_or_else(|| Json::of(()), Json::Bytes),
             _ => {
-                let common = self.schema.common_structs.iter().find(|it| it.name == kind);
-                self.object(common.map_or(&field.fields, |it| &it.fields), d)?
+                let common = self.schema.common_structs.iter().find(|schema| schema.name == kind);
+                self.object(common.map_or(&field.fields, |schema| &schema.fields), d)?
             }
         })
     }

@@ -31,13 +31,15 @@ pub struct Verdicts(pub Vec<(RangeInclusive<i64>, Verdict)>);
 
 impl Verdicts {
     /// Adds offsets that have not been acknowledged yet.
-    pub fn add(&mut self, offsets: RangeInclusive<i64>, verdict: Verdict) {
+    pub fn add(&mut self, offsets: RangeInclusive<i64>, ack_type: Verdict) {
         match self.0.last_mut() {
             _ if offsets.is_empty() => {}
-            Some((run, same)) if *same == verdict && run.end().checked_add(1) == Some(*offsets.start()) => {
-                *run = *run.start()..=*offsets.end();
+            Some((range, last_type))
+                if *last_type == ack_type && range.end().checked_add(1) == Some(*offsets.start()) =>
+            {
+                *range = *range.start()..=*offsets.end();
             }
-            _ => self.0.push((offsets, verdict)),
+            _ => self.0.push((offsets, ack_type)),
         }
     }
 }
@@ -56,8 +58,8 @@ impl Delivery {
         bytes: &Bytes,
         mut ranges: Vec<AcquiredRecords>,
     ) -> Result<Self, BatchError> {
-        ranges.sort_by_key(|it| it.first_offset);
-        let first = ranges.first().map_or(0, |it| it.first_offset);
+        ranges.sort_by_key(|range| range.first_offset);
+        let first = ranges.first().map_or(0, |range| range.first_offset);
         // The broker archives aborted records if the group's isolation level requires it.
         Ok(Self { fetched: Fetched::new(partition, first, bytes, Vec::new())?, ranges: ranges.into() })
     }
@@ -67,29 +69,29 @@ impl Delivery {
     }
 
     /// Returns the next acquired record. Adds acknowledgments for acquired offsets that have no record.
-    pub fn next(&mut self, checks_crc: bool, verdicts: &mut Verdicts) -> anyhow::Result<Option<Consumed>> {
+    pub fn next(&mut self, checks_crc: bool, acks: &mut Verdicts) -> anyhow::Result<Option<Consumed>> {
         while !self.ranges.is_empty() {
-            let Some(it) = self.fetched.next(checks_crc)? else {
-                self.pass(self.fetched.position, Verdict::Gap, verdicts);
+            let Some(consumed) = self.fetched.next(checks_crc)? else {
+                self.pass(self.fetched.position, Verdict::Gap, acks);
                 // Offsets beyond the received batches may have records, so they are not gaps.
-                self.pass(i64::MAX, Verdict::Release, verdicts);
+                self.pass(i64::MAX, Verdict::Release, acks);
                 break;
             };
 
-            let offset = it.record.offset;
-            self.pass(offset, Verdict::Gap, verdicts);
+            let offset = consumed.record.offset;
+            self.pass(offset, Verdict::Gap, acks);
             if let Some(range) = self.ranges.front_mut().filter(|range| range.first_offset == offset) {
                 range.first_offset = offset.saturating_add(1);
-                return Ok(Some(Consumed { delivery_count: Some(range.delivery_count), ..it }));
+                return Ok(Some(Consumed { delivery_count: Some(range.delivery_count), ..consumed }));
             }
         }
         Ok(None)
     }
 
     /// Acknowledges all remaining acquired offsets below `offset`.
-    fn pass(&mut self, offset: i64, verdict: Verdict, verdicts: &mut Verdicts) {
+    fn pass(&mut self, offset: i64, ack_type: Verdict, acks: &mut Verdicts) {
         while let Some(range) = self.ranges.front_mut() {
-            verdicts.add(range.first_offset..=range.last_offset.min(offset.saturating_sub(1)), verdict);
+            acks.add(range.first_offset..=range.last_offset.min(offset.saturating_sub(1)), ack_type);
             range.first_offset = range.first_offset.max(offset);
             if range.first_offset <= range.last_offset {
                 break;
@@ -114,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn each_acquired_offset_gets_one_verdict_and_no_other_does() {
+    fn acknowledges_exactly_the_acquired_offsets_once() {
         let bytes = [batch(0, false), batch(3, true), batch(8, false), batch(11, true)].concat();
         let ranges =
             [(1, 1, 2), (2, 8, 1), (10, 15, 3)].map(|(first_offset, last_offset, delivery_count)| {
@@ -123,15 +125,14 @@ mod tests {
         let mut delivery =
             Delivery::new(TopicPartition::new(&"t".into(), 0), &bytes.into(), ranges.into()).unwrap();
 
-        let mut verdicts = Verdicts::default();
-        let mut given = Vec::new();
-        while let Some(Consumed { record, delivery_count, .. }) = delivery.next(true, &mut verdicts).unwrap()
-        {
-            verdicts.add(record.offset..=record.offset, Accept);
-            given.push((record.offset, delivery_count.unwrap()));
+        let mut acks = Verdicts::default();
+        let mut delivered = Vec::new();
+        while let Some(Consumed { record, delivery_count, .. }) = delivery.next(true, &mut acks).unwrap() {
+            acks.add(record.offset..=record.offset, Accept);
+            delivered.push((record.offset, delivery_count.unwrap()));
         }
 
-        assert_eq!(given, [(1, 2), (2, 1), (8, 1), (10, 3)]);
+        assert_eq!(delivered, [(1, 2), (2, 1), (8, 1), (10, 3)]);
         let expected = [
             (1..=2, Accept),
             (3..=7, Gap),
@@ -140,6 +141,6 @@ mod tests {
             (11..=13, Gap),
             (14..=15, Release),
         ];
-        assert_eq!(verdicts.0, expected);
+        assert_eq!(acks.0, expected);
     }
 }

@@ -45,9 +45,10 @@ impl Member {
     /// Sends a heartbeat, which also joins the group. A fenced member rejoins with its next heartbeat.
     pub async fn beat(&mut self, client: &Client) -> Result<()> {
         self.has_asked = true;
-        let answer =
-            client.ask_coordinator(&self.request.group_id, &self.request, |it| it.error_code).await?;
-        match check(answer.error_code, answer.error_message.as_ref()).map_err(ClientError::from) {
+        let response = client
+            .ask_coordinator(&self.request.group_id, &self.request, |response| response.error_code)
+            .await?;
+        match check(response.error_code, response.error_message.as_ref()).map_err(ClientError::from) {
             Err(error) if is_outdated(&error) => {
                 (self.request.member_epoch, self.heartbeat) = (JOIN, Chore::new(client.backoff));
                 self.assigned.clear();
@@ -56,25 +57,26 @@ impl Member {
             checked => checked?,
         }
 
-        self.request.member_epoch = answer.member_epoch;
-        if let Some(assignment) = answer.assignment {
+        self.request.member_epoch = response.member_epoch;
+        if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.iter();
-            self.assigned =
-                topics.flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, *it))).collect();
+            self.assigned = topics
+                .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)))
+                .collect();
         }
 
         // A new group's partitions become assignable shortly after the first heartbeat, so use a shorter
         // interval while the assignment is empty.
-        let told = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
-        let sooner = (self.heartbeat.every * 2).max(client.backoff);
-        self.heartbeat = Chore::new(if self.assigned.is_empty() { told.min(sooner) } else { told });
+        let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
+        let backoff = (self.heartbeat.every * 2).max(client.backoff);
+        self.heartbeat = Chore::new(if self.assigned.is_empty() { interval.min(backoff) } else { interval });
         Ok(())
     }
 
     pub async fn leave(self, client: &Client) -> Result<()> {
         if self.has_asked {
             let request = ShareGroupHeartbeatRequest { member_epoch: LEAVE, ..self.request };
-            client.ask_coordinator(&request.group_id, &request, |it| it.error_code).await?;
+            client.ask_coordinator(&request.group_id, &request, |response| response.error_code).await?;
         }
         Ok(())
     }

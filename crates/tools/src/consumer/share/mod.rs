@@ -109,10 +109,10 @@ impl ShareConsumer {
 
     /// Acknowledges a record from the last poll. A renewal must be followed by a commit and another
     /// acknowledgment.
-    pub fn acknowledge(&mut self, it: &Consumed, verdict: Verdict) {
+    pub fn acknowledge(&mut self, consumed: &Consumed, ack_type: Verdict) {
         if let Some(session) = &mut self.current {
-            let verdicts = session.verdicts.entry(it.partition.partition).or_default();
-            verdicts.add(it.record.offset..=it.record.offset, verdict);
+            let acks = session.verdicts.entry(consumed.partition.partition).or_default();
+            acks.add(consumed.record.offset..=consumed.record.offset, ack_type);
         }
     }
 
@@ -148,7 +148,7 @@ impl ShareConsumer {
     }
 
     /// Sends the pending acknowledgments, releases the remaining records, and leaves the group.
-    pub async fn close(mut self, patience: Duration) -> anyhow::Result<Vec<Acknowledged>> {
+    pub async fn close(mut self, close_timeout: Duration) -> anyhow::Result<Vec<Acknowledged>> {
         let closing = async {
             let mut all = Vec::new();
             let mut next = self.current.take();
@@ -165,7 +165,7 @@ impl ShareConsumer {
             Ok(all)
         };
 
-        timeout(patience, closing)
+        timeout(close_timeout, closing)
             .await
             .map_err(|_| anyhow::anyhow!("the brokers did not respond to the share consumer in time"))?
     }
@@ -180,8 +180,9 @@ impl ShareConsumer {
             self.member.beat(&self.client).await?;
         }
 
-        let is_found = |(id, it): &(Uuid, i32)| *id == self.topic_id && self.leaders.contains_key(it);
-        if self.member.assigned.iter().all(is_found) {
+        let has_leader =
+            |(id, partition): &(Uuid, i32)| *id == self.topic_id && self.leaders.contains_key(partition);
+        if self.member.assigned.iter().all(has_leader) {
             return Ok(self.member.heartbeat.due);
         }
 
@@ -202,11 +203,15 @@ impl ShareConsumer {
             match found {
                 Ok(topic) => {
                     self.topic_id = topic.id;
-                    self.leaders
-                        .extend(topic.partitions.iter().filter_map(|(at, it)| Some((*at, it.leader?))));
+                    self.leaders.extend(
+                        topic
+                            .partitions
+                            .iter()
+                            .filter_map(|(index, partition)| Some((*index, partition.leader?))),
+                    );
                 }
-                Err(refusal) if refusal.code.is_retriable() => {}
-                Err(refusal) => return Err(refusal.into()),
+                Err(error) if error.code.is_retriable() => {}
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(())
@@ -222,24 +227,24 @@ impl ShareConsumer {
         }
 
         if let Some(session) = self.current.take().filter(Session::is_open) {
-            let wanted = by_leader.remove(&session.node).filter(|_| session.topic_id == self.topic_id);
-            self.send(session, wanted);
+            let partitions = by_leader.remove(&session.node).filter(|_| session.topic_id == self.topic_id);
+            self.send(session, partitions);
         }
-        for (leader, wanted) in by_leader {
+        for (leader, partitions) in by_leader {
             if !self.busy.contains(&leader) {
-                self.send(Session::new(leader, self.topic.clone(), self.topic_id), Some(wanted));
+                self.send(Session::new(leader, self.topic.clone(), self.topic_id), Some(partitions));
             }
         }
     }
 
-    fn send(&mut self, mut session: Session, wanted: Option<BTreeSet<i32>>) {
+    fn send(&mut self, mut session: Session, partitions: Option<BTreeSet<i32>>) {
         let client = Rc::clone(&self.client);
         let request = self.request.clone();
         self.busy.insert(session.node);
 
         let call = async move {
-            let outcome = match wanted {
-                Some(wanted) => session.fetch(&client, request, wanted).await,
+            let outcome = match partitions {
+                Some(partitions) => session.fetch(&client, request, partitions).await,
                 None => session.acknowledge(&client, &request, true).await,
             };
             (session, outcome)

@@ -58,8 +58,17 @@ pub struct Session {
 impl Session {
     /// Creates a session. The first fetch opens it on the broker.
     pub fn new(node: i32, topic: Str, topic_id: Uuid) -> Self {
-        let (connection, partitions, deliveries, verdicts) = Default::default();
-        Self { node, topic_id, topic, connection, epoch: OPEN, partitions, deliveries, verdicts }
+        let (connection, partitions, deliveries, pending_acks) = Default::default();
+        Self {
+            node,
+            topic_id,
+            topic,
+            connection,
+            epoch: OPEN,
+            partitions,
+            deliveries,
+            verdicts: pending_acks,
+        }
     }
 
     pub fn is_open(&self) -> bool {
@@ -73,10 +82,8 @@ impl Session {
     /// Returns the next buffered record.
     pub fn next(&mut self, checks_crc: bool) -> anyhow::Result<Option<Consumed>> {
         while let Some(first) = self.deliveries.front_mut() {
-            let verdicts = self.verdicts.entry(first.partition().partition).or_default();
-            if let Some(next) =
-                first.next(checks_crc, verdicts).with_context(|| first.partition().to_string())?
-            {
+            let acks = self.verdicts.entry(first.partition().partition).or_default();
+            if let Some(next) = first.next(checks_crc, acks).with_context(|| first.partition().to_string())? {
                 return Ok(Some(next));
             }
             self.deliveries.pop_front();
@@ -88,22 +95,24 @@ impl Session {
     pub async fn fetch(
         &mut self,
         client: &Client,
-        like: ShareFetchRequest,
-        wanted: BTreeSet<i32>,
+        template: ShareFetchRequest,
+        assigned: BTreeSet<i32>,
     ) -> Outcome {
         let mut outcome = self.begin();
-        let request = self.fetch_request(like, &wanted, &outcome.acknowledged);
-        self.partitions = wanted;
+        let request = self.fetch_request(template, &assigned, &outcome.acknowledged);
+        self.partitions = assigned;
 
         let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
-        let answer = self.send(client, &request, wait).await;
-        match answer.and_then(|it| Ok(check(it.error_code, it.error_message.as_ref()).map(|()| it)?)) {
+        let response = self.send(client, &request, wait).await;
+        match response
+            .and_then(|body| Ok(check(body.error_code, body.error_message.as_ref()).map(|()| body)?))
+        {
             Err(error) => self.fail(client, error, &mut outcome),
-            Ok(answer) => {
-                for data in answer.responses.into_iter().flat_map(|topic| topic.partitions) {
-                    let it = TopicPartition::new(&self.topic, data.partition_index);
-                    if let Err(error) = self.take(&it, data, &mut outcome) {
-                        outcome.failure = Some(error.context(it.to_string()));
+            Ok(response) => {
+                for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
+                    let partition = TopicPartition::new(&self.topic, data.partition_index);
+                    if let Err(error) = self.take(&partition, data, &mut outcome) {
+                        outcome.failure = Some(error.context(partition.to_string()));
                     }
                 }
             }
@@ -114,25 +123,35 @@ impl Session {
 
     /// Sends the pending acknowledgments without fetching. `closes` also closes the session, which makes the
     /// broker release the remaining records.
-    pub async fn acknowledge(&mut self, client: &Client, like: &ShareFetchRequest, closes: bool) -> Outcome {
+    pub async fn acknowledge(
+        &mut self,
+        client: &Client,
+        template: &ShareFetchRequest,
+        closes: bool,
+    ) -> Outcome {
         let mut outcome = self.begin();
         if !self.is_open() || (outcome.acknowledged.is_empty() && !closes) {
             return outcome;
         }
 
         let request = ShareAcknowledgeRequest {
-            group_id: like.group_id.clone(),
-            member_id: like.member_id.clone(),
+            group_id: template.group_id.clone(),
+            member_id: template.member_id.clone(),
             share_session_epoch: if closes { CLOSE } else { self.epoch },
             ..self.acknowledge_request(&outcome.acknowledged)
         };
 
-        let answer = self.send(client, &request, Duration::ZERO).await;
-        match answer.and_then(|it| Ok(check(it.error_code, it.error_message.as_ref()).map(|()| it)?)) {
+        let response = self.send(client, &request, Duration::ZERO).await;
+        match response
+            .and_then(|body| Ok(check(body.error_code, body.error_message.as_ref()).map(|()| body)?))
+        {
             Err(error) => self.fail(client, error, &mut outcome),
-            Ok(answer) => {
-                for it in answer.responses.iter().flat_map(|topic| &topic.partitions) {
-                    outcome.note(it.partition_index, check(it.error_code, it.error_message.as_ref()));
+            Ok(response) => {
+                for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
+                    outcome.note(
+                        partition.partition_index,
+                        check(partition.error_code, partition.error_message.as_ref()),
+                    );
                 }
             }
         }
@@ -146,11 +165,11 @@ impl Session {
     /// Removes the pending acknowledgments and sorts them by offset, as brokers require.
     fn begin(&mut self) -> Outcome {
         let mut acknowledged = Vec::new();
-        for (partition, mut verdicts) in std::mem::take(&mut self.verdicts) {
-            if !verdicts.0.is_empty() {
-                verdicts.0.sort_by_key(|(offsets, _)| *offsets.start());
+        for (partition, mut acks) in std::mem::take(&mut self.verdicts) {
+            if !acks.0.is_empty() {
+                acks.0.sort_by_key(|(offsets, _)| *offsets.start());
                 let partition = TopicPartition::new(&self.topic, partition);
-                acknowledged.push(Acknowledged { partition, verdicts, error: None });
+                acknowledged.push(Acknowledged { partition, verdicts: acks, error: None });
             }
         }
         Outcome { acknowledged, ..Outcome::default() }
@@ -158,20 +177,20 @@ impl Session {
 
     fn fetch_request(
         &self,
-        like: ShareFetchRequest,
-        wanted: &BTreeSet<i32>,
+        template: ShareFetchRequest,
+        assigned: &BTreeSet<i32>,
         sent: &[Acknowledged],
     ) -> ShareFetchRequest {
-        let mut named: BTreeMap<_, _> =
-            wanted.difference(&self.partitions).map(|it| (*it, Vec::new())).collect();
-        for it in sent {
-            let batches = it.verdicts.0.iter().map(|(offsets, verdict)| fetch::AcknowledgementBatch {
+        let mut included: BTreeMap<_, _> =
+            assigned.difference(&self.partitions).map(|index| (*index, Vec::new())).collect();
+        for pending in sent {
+            let batches = pending.verdicts.0.iter().map(|(offsets, ack_type)| fetch::AcknowledgementBatch {
                 first_offset: *offsets.start(),
                 last_offset: *offsets.end(),
-                acknowledge_types: vec![*verdict as i8],
+                acknowledge_types: vec![*ack_type as i8],
                 ..Default::default()
             });
-            named.insert(it.partition.partition, batches.collect());
+            included.insert(pending.partition.partition, batches.collect());
         }
 
         let entry = |(partition_index, acknowledgement_batches)| FetchPartition {
@@ -180,13 +199,13 @@ impl Session {
             ..Default::default()
         };
         let topic_id = self.topic_id;
-        let mut request = ShareFetchRequest { share_session_epoch: self.epoch, ..like };
-        if !named.is_empty() {
-            let partitions = named.into_iter().map(entry).collect();
+        let mut request = ShareFetchRequest { share_session_epoch: self.epoch, ..template };
+        if !included.is_empty() {
+            let partitions = included.into_iter().map(entry).collect();
             request.topics.push(FetchTopic { topic_id, partitions, ..Default::default() });
         }
 
-        let partitions: Vec<_> = self.partitions.difference(wanted).copied().collect();
+        let partitions: Vec<_> = self.partitions.difference(assigned).copied().collect();
         if !partitions.is_empty() {
             request.forgotten_topics_data.push(ForgottenTopic { topic_id, partitions, ..Default::default() });
         }
@@ -196,15 +215,17 @@ impl Session {
     fn acknowledge_request(&self, sent: &[Acknowledged]) -> ShareAcknowledgeRequest {
         let mut request = ShareAcknowledgeRequest::default();
         let mut partitions = Vec::new();
-        for it in sent {
-            request.is_renew_ack |= it.verdicts.0.iter().any(|(_, verdict)| *verdict == Verdict::Renew);
-            let batches = it.verdicts.0.iter().map(|(offsets, verdict)| acknowledge::AcknowledgementBatch {
-                first_offset: *offsets.start(),
-                last_offset: *offsets.end(),
-                acknowledge_types: vec![*verdict as i8],
-                ..Default::default()
-            });
-            let partition_index = it.partition.partition;
+        for pending in sent {
+            request.is_renew_ack |=
+                pending.verdicts.0.iter().any(|(_, ack_type)| *ack_type == Verdict::Renew);
+            let batches =
+                pending.verdicts.0.iter().map(|(offsets, ack_type)| acknowledge::AcknowledgementBatch {
+                    first_offset: *offsets.start(),
+                    last_offset: *offsets.end(),
+                    acknowledge_types: vec![*ack_type as i8],
+                    ..Default::default()
+                });
+            let partition_index = pending.partition.partition;
             let acknowledgement_batches = batches.collect();
             partitions.push(AcknowledgePartition {
                 partition_index,
@@ -235,30 +256,32 @@ impl Session {
         };
 
         connection.set_deadline(Duration::from_millis(client.timeout_ms().unsigned_abs().into()) + wait);
-        let answer = connection.send(request).await?;
+        let response = connection.send(request).await?;
         (self.connection, self.epoch) = (Some(connection), self.epoch.checked_add(1).unwrap_or(1));
-        Ok(answer)
+        Ok(response)
     }
 
     fn take(
         &mut self,
-        it: &TopicPartition,
+        partition: &TopicPartition,
         data: PartitionData,
         outcome: &mut Outcome,
     ) -> anyhow::Result<()> {
-        outcome
-            .note(it.partition, check(data.acknowledge_error_code, data.acknowledge_error_message.as_ref()));
+        outcome.note(
+            partition.partition,
+            check(data.acknowledge_error_code, data.acknowledge_error_message.as_ref()),
+        );
 
         match check(data.error_code, data.error_message.as_ref()) {
             // Kafka brokers return `UnknownServerError` when they cannot read a share partition's state.
-            Err(refusal) if refusal.code.is_retriable() || refusal.code == ErrorCode::UnknownServerError => {
-                outcome.lost.push(it.partition);
+            Err(error) if error.code.is_retriable() || error.code == ErrorCode::UnknownServerError => {
+                outcome.lost.push(partition.partition);
             }
-            Err(refusal) => return Err(refusal.into()),
+            Err(error) => return Err(error.into()),
             Ok(()) if data.acquired_records.is_empty() => {}
             Ok(()) => {
                 let bytes = data.records.unwrap_or_default().read()?;
-                self.deliveries.push_back(Delivery::new(it.clone(), &bytes, data.acquired_records)?);
+                self.deliveries.push_back(Delivery::new(partition.clone(), &bytes, data.acquired_records)?);
             }
         }
         Ok(())
@@ -266,7 +289,7 @@ impl Session {
 
     /// After a request-level failure the session epoch is unknown, so the next fetch opens a new session.
     fn fail(&mut self, client: &Client, error: ClientError, outcome: &mut Outcome) {
-        outcome.acknowledged.iter_mut().for_each(|it| it.error = Some(error.to_string()));
+        outcome.acknowledged.iter_mut().for_each(|result| result.error = Some(error.to_string()));
         outcome.lost.extend(&self.partitions);
         self.end();
 
@@ -283,8 +306,10 @@ impl Session {
 
 impl Outcome {
     fn note(&mut self, partition: i32, acknowledged: Result<(), Refusal>) {
-        if let Some(it) = self.acknowledged.iter_mut().find(|it| it.partition.partition == partition) {
-            it.error = acknowledged.err().map(|refusal| refusal.to_string());
+        if let Some(result) =
+            self.acknowledged.iter_mut().find(|result| result.partition.partition == partition)
+        {
+            result.error = acknowledged.err().map(|error| error.to_string());
         }
     }
 }

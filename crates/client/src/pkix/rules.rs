@@ -52,13 +52,21 @@ pub(super) fn check_usage(leaf: &X509Certificate<'_>, role: PeerRole) -> Result<
     }
     let extended = leaf.extended_key_usage().map_err(|_| PkixError::Malformed)?;
     match (extended.map(|extension| extension.value).filter(|usage| !usage.any), role) {
-        (Some(it), PeerRole::Client) if !it.client_auth => return lacks("the extended key usage clientAuth"),
-        (Some(it), PeerRole::Server) if !it.server_auth => return lacks("the extended key usage serverAuth"),
+        (Some(usage), PeerRole::Client) if !usage.client_auth => {
+            return lacks("the extended key usage clientAuth");
+        }
+        (Some(usage), PeerRole::Server) if !usage.server_auth => {
+            return lacks("the extended key usage serverAuth");
+        }
         _ => {}
     }
     leaf.extensions().iter().try_for_each(|extension| match (extension.parsed_extension(), role) {
-        (ParsedExtension::NSCertType(it), PeerRole::Client) if !it.ssl_client() => lacks("nsCertType client"),
-        (ParsedExtension::NSCertType(it), PeerRole::Server) if !it.ssl_server() => lacks("nsCertType server"),
+        (ParsedExtension::NSCertType(kind), PeerRole::Client) if !kind.ssl_client() => {
+            lacks("nsCertType client")
+        }
+        (ParsedExtension::NSCertType(kind), PeerRole::Server) if !kind.ssl_server() => {
+            lacks("nsCertType server")
+        }
         _ => Ok(()),
     })
 }

@@ -28,15 +28,15 @@ const STRAY: &str = "stray-words";
 pub struct Usage(pub String);
 
 /// Returns a usage error unless the condition is true.
-macro_rules! demand {
-    ($holds:expr, $($message:tt)+) => {
-        let holds: bool = $holds;
-        if !holds {
+macro_rules! ensure_usage {
+    ($condition:expr, $($message:tt)+) => {
+        let is_valid: bool = $condition;
+        if !is_valid {
             return Err($crate::arguments::Usage(format!($($message)+)).into());
         }
     };
 }
-pub(crate) use demand;
+pub(crate) use ensure_usage;
 
 /// Parses a tool's arguments. Adds `--output` and `--version` to every tool.
 pub fn read(command: Command, args: &[OsString]) -> Result<(ArgMatches, Output), clap::Error> {
@@ -163,7 +163,7 @@ impl Nodes {
         let mut properties = Properties::of_file(self.command_config.as_deref())?;
         let servers = &self.bootstrap_server;
         let controllers = &self.bootstrap_controller;
-        demand!(
+        ensure_usage!(
             servers.is_some() || controllers.is_some(),
             "specify --bootstrap-server or --bootstrap-controller"
         );

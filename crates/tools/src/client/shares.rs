@@ -8,7 +8,7 @@ use ottla_wire::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestTopic as AlteredTopic,
 };
 use ottla_wire::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic as DeletedTopic;
-use ottla_wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as AskedGroup;
+use ottla_wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as RequestedGroup;
 use ottla_wire::messages::{
     AlterShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
     ShareGroupDescribeRequest, share_group_describe_response,
@@ -68,7 +68,7 @@ impl Client {
 
     /// Returns a share group's start offsets. Skips, with a warning, partitions whose state cannot be read.
     pub async fn share_starts(&self, id: &Str) -> Result<BTreeMap<TopicPartition, ShareStart>> {
-        let groups = vec![AskedGroup { group_id: id.clone(), topics: None, ..Default::default() }];
+        let groups = vec![RequestedGroup { group_id: id.clone(), topics: None, ..Default::default() }];
         let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
         let mut response = self
             .ask_coordinator(id, &request, |response| {

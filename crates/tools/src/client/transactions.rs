@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ottla_wire::messages::describe_producers_request::TopicRequest;
 use ottla_wire::messages::describe_producers_response::ProducerState;
-use ottla_wire::messages::describe_transactions_response::TransactionState as Described;
-use ottla_wire::messages::list_transactions_response::TransactionState as Listed;
+use ottla_wire::messages::describe_transactions_response::TransactionState as TransactionDescription;
+use ottla_wire::messages::list_transactions_response::TransactionState as TransactionListing;
 use ottla_wire::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use ottla_wire::messages::{
     DescribeProducersRequest, DescribeTransactionsRequest, EndTxnRequest, InitProducerIdRequest,
@@ -36,7 +36,10 @@ pub struct Marker {
 impl Client {
     /// Lists the transactions on all brokers that match the request's filters, each with its coordinator's
     /// ID.
-    pub async fn transactions(&self, request: &ListTransactionsRequest) -> Result<Vec<(i32, Listed)>> {
+    pub async fn transactions(
+        &self,
+        request: &ListTransactionsRequest,
+    ) -> Result<Vec<(i32, TransactionListing)>> {
         let mut all = Vec::new();
         for node in self.cluster(false).await?.1 {
             let listed = self.retry(async || {
@@ -51,7 +54,7 @@ impl Client {
     }
 
     /// Describes the latest transaction of a transactional ID. Also returns the coordinator's ID.
-    pub async fn transaction(&self, id: &Str) -> Result<(i32, Described)> {
+    pub async fn transaction(&self, id: &Str) -> Result<(i32, TransactionDescription)> {
         let request =
             DescribeTransactionsRequest { transactional_ids: vec![id.clone()], ..Default::default() };
 

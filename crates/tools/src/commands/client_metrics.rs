@@ -7,7 +7,7 @@ use ottla_wire::{Str, Uuid};
 use serde_json::{Map, json};
 
 use super::Tool;
-use crate::arguments::{Brokers, demand};
+use crate::arguments::{Brokers, ensure_usage};
 use crate::client::{Client, Resource, ResourceKind};
 use crate::output::{Output, joined};
 
@@ -81,7 +81,7 @@ impl Tool for ClientMetrics {
 impl ClientMetrics {
     async fn change(self, client: &Client, out: Output) -> anyhow::Result<()> {
         let is_number = |text: &str| text.is_empty() || text.parse::<i32>().is_ok();
-        demand!(
+        ensure_usage!(
             self.interval.as_deref().is_none_or(is_number),
             "--interval must be a number of milliseconds, or empty"
         );

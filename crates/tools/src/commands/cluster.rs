@@ -7,7 +7,7 @@ use ottla_wire::messages::{UnregisterBrokerRequest, UnregisterControllerRequest}
 use serde_json::json;
 
 use super::{Tool, api_versions};
-use crate::arguments::{Nodes, demand};
+use crate::arguments::{Nodes, ensure_usage};
 use crate::client::{Client, Result, check};
 use crate::output::{Output, or, row, width};
 
@@ -99,7 +99,7 @@ impl Tool for Cluster {
             }
             Action::ListEndpoints { way, include_fenced_brokers } => {
                 let are_brokers = way.nodes.bootstrap_controller.is_none();
-                demand!(
+                ensure_usage!(
                     are_brokers || !include_fenced_brokers,
                     "--include-fenced-brokers needs --bootstrap-server"
                 );

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::any_group::table::{fixed, grown, listed, table};
 use super::any_group::{Kind, Offsets, Verbs, complain, delete, found};
 use super::{Told, Tool};
-use crate::arguments::{Brokers, demand};
+use crate::arguments::{Brokers, ensure_usage};
 use crate::client::{Client, ClientError, Group, ShareStart};
 use crate::output::{Output, or};
 use crate::partition::TopicPartition;
@@ -36,7 +36,7 @@ impl Tool for ShareGroups {
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let options = &self.verbs;
-        demand!(!options.delete_offsets || !options.topic.is_empty(), "--delete-offsets needs --topic");
+        ensure_usage!(!options.delete_offsets || !options.topic.is_empty(), "--delete-offsets needs --topic");
         options.check(KIND)?;
 
         let client = &options.patient(self.brokers.client()?);

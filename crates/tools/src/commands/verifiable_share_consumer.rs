@@ -9,7 +9,7 @@ use super::Tool;
 use super::console_consumer::CLOSING;
 use super::verifiable_consumer::{shut_down, tell_record};
 use super::verifiable_producer::event;
-use crate::arguments::{Brokers, demand};
+use crate::arguments::{Brokers, ensure_usage};
 use crate::client::{Resource, ResourceKind};
 use crate::consumer::{Acknowledged, Consumed, ShareConsumer, Verdict};
 use crate::output::Output;
@@ -62,8 +62,8 @@ impl Tool for VerifiableShareConsumer {
 
     async fn run(self, _: Output) -> anyhow::Result<()> {
         if !self.ack_pattern.is_empty() {
-            demand!(self.commits(), "--ack-pattern needs --acknowledgement-mode sync or async");
-            demand!(
+            ensure_usage!(self.commits(), "--ack-pattern needs --acknowledgement-mode sync or async");
+            ensure_usage!(
                 self.ack_pattern.iter().any(|ack_type| *ack_type != Verdict::Renew),
                 "--ack-pattern must not consist only of renew"
             );

@@ -11,7 +11,7 @@ use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
 use ottla_wire::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 
 use super::Tool;
-use crate::arguments::{Nodes, demand};
+use crate::arguments::{Nodes, ensure_usage};
 use crate::client::{Client, Result, check};
 use crate::output::{Output, joined};
 pub(super) use wanted::principal;
@@ -54,11 +54,11 @@ impl Tool for Acls {
 
         let bindings = self.wanted.bindings()?;
         if self.add {
-            demand!(
+            ensure_usage!(
                 self.wanted.resource_pattern_type >= LITERAL,
                 "--resource-pattern-type must be literal or prefixed when adding ACLs"
             );
-            demand!(
+            ensure_usage!(
                 bindings.values().all(|entries| !entries.is_empty()),
                 "specify --allow-principal or --deny-principal"
             );
@@ -180,7 +180,7 @@ fn is_confirmed(pattern: &Pattern, entries: &BTreeSet<Entry>, out: Output) -> an
     });
 
     let answer = std::io::stdin().lines().next().transpose()?;
-    demand!(answer.is_some(), "no confirmation received: add --force to remove ACLs without a prompt");
+    ensure_usage!(answer.is_some(), "no confirmation received: add --force to remove ACLs without a prompt");
     Ok(answer.is_some_and(|answer| answer.trim().eq_ignore_ascii_case("y")))
 }
 

@@ -8,7 +8,7 @@ use super::words::{
     self, ALLOW, CLUSTER, DELEGATION_TOKEN, DENY, Entry, GROUP, LITERAL, Pattern, TOPIC, TRANSACTIONAL_ID,
     USER,
 };
-use crate::arguments::{Usage, demand};
+use crate::arguments::{Usage, ensure_usage};
 
 const READ: i8 = 3;
 const WRITE: i8 = 4;
@@ -112,7 +112,7 @@ impl Wanted {
     /// The resource patterns with their entries. The entry sets are empty if no principal is specified.
     pub fn bindings(&self) -> Result<Bindings, Usage> {
         let has_other_resources = self.cluster.is_some() || !self.transactional_id.is_empty();
-        demand!(
+        ensure_usage!(
             !self.consumer || self.producer || !has_other_resources,
             "--consumer applies only to topics and groups"
         );
@@ -126,7 +126,7 @@ impl Wanted {
             }
         }
 
-        demand!(!all.is_empty(), "specify a resource, such as --topic NAME, --group NAME or --cluster");
+        ensure_usage!(!all.is_empty(), "specify a resource, such as --topic NAME, --group NAME or --cluster");
         Ok(all)
     }
 

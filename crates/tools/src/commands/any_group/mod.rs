@@ -13,7 +13,7 @@ use ottla_wire::messages::list_groups_response::ListedGroup;
 use ottla_wire::{ErrorCode, Str};
 use serde_json::json;
 
-use crate::arguments::{Usage, demand};
+use crate::arguments::{Usage, ensure_usage};
 use crate::client::{Client, ClientError};
 use crate::output::{Output, row, width};
 use crate::partition::TopicPartition;
@@ -110,11 +110,11 @@ pub struct Verbs {
 impl Verbs {
     /// Rejects invalid combinations of options.
     pub fn check(&self, kind: Kind) -> anyhow::Result<()> {
-        demand!(
+        ensure_usage!(
             self.describe || !(self.offsets || self.members || self.verbose),
             "--members, --offsets and --verbose require --describe"
         );
-        demand!(
+        ensure_usage!(
             self.list || self.state.as_ref().is_none_or(String::is_empty),
             "--state takes a value only with --list"
         );

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::plan::{self, Offsets};
 use super::{Kind, Verbs, complain, named_partitions};
-use crate::arguments::{Usage, demand};
+use crate::arguments::{Usage, ensure_usage};
 use crate::client::{Client, EARLIEST, LATEST};
 use crate::output::{Output, row, width};
 use crate::partition::TopicPartition;
@@ -67,10 +67,10 @@ impl Verbs {
         } else {
             "--topic or --all-topics"
         };
-        demand!(*all_topics || !self.topic.is_empty() || from_file.is_some(), "specify {topics}");
+        ensure_usage!(*all_topics || !self.topic.is_empty() || from_file.is_some(), "specify {topics}");
 
         if !dry_run && !execute {
-            demand!(kind == Kind::Consumer, "specify either --dry-run or --execute");
+            ensure_usage!(kind == Kind::Consumer, "specify either --dry-run or --execute");
             eprintln!("WARN: no offsets are changed without --execute; add --dry-run to hide this warning");
         }
         Ok(())

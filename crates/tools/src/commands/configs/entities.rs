@@ -5,7 +5,7 @@ use std::fmt;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-use crate::arguments::{Usage, demand};
+use crate::arguments::{Usage, ensure_usage};
 use crate::client::ResourceKind;
 
 /// An entity type.
@@ -75,15 +75,15 @@ impl Entities {
         };
 
         let is_valid_combination = matches!(plurals[..], [_] | ["users", "clients"] | ["clients", "users"]);
-        demand!(is_valid_combination, "specify one --entity-type, or users together with clients");
-        demand!(self.names.len() <= plurals.len(), "specify at most one name for each --entity-type");
+        ensure_usage!(is_valid_combination, "specify one --entity-type, or users together with clients");
+        ensure_usage!(self.names.len() <= plurals.len(), "specify at most one name for each --entity-type");
 
         let needs_name = is_alter || first.has == Has::Configs(ResourceKind::Loggers);
-        demand!(
+        ensure_usage!(
             !needs_name || self.names.len() == plurals.len(),
             "specify an --entity-name for each --entity-type"
         );
-        demand!(
+        ensure_usage!(
             first.defaults.is_some() || !self.names.contains(&String::new()),
             "{} have no defaults: specify --entity-name instead of --entity-default",
             first.plural
@@ -91,7 +91,7 @@ impl Entities {
 
         let has_ids = matches!(first.has, Has::Configs(ResourceKind::Broker | ResourceKind::Loggers));
         let are_ids = self.names.iter().all(|name| name.is_empty() || name.parse::<i32>().is_ok());
-        demand!(!has_ids || are_ids, "the entity name of a broker must be its numeric ID");
+        ensure_usage!(!has_ids || are_ids, "the entity name of a broker must be its numeric ID");
         Ok(first)
     }
 }

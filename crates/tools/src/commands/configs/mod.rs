@@ -12,7 +12,7 @@ use clap::{ArgGroup, Parser};
 use serde_json::json;
 
 use super::Tool;
-use crate::arguments::{Nodes, demand};
+use crate::arguments::{Nodes, ensure_usage};
 use crate::client::{Change, Client, Resource};
 use crate::output::Output;
 use crate::properties::Properties;
@@ -111,9 +111,12 @@ impl Configs {
         let changes: Vec<_> =
             deleted.chain(added.0.into_iter().map(|(key, value)| (key, Some(value)))).collect();
 
-        demand!(!changes.is_empty(), "--alter needs --add-config, --add-config-file or --delete-config");
+        ensure_usage!(
+            !changes.is_empty(),
+            "--alter needs --add-config, --add-config-file or --delete-config"
+        );
         let is_key = |key: &str| key.chars().all(|c| c.is_ascii_alphanumeric() || "$._-".contains(c));
-        demand!(
+        ensure_usage!(
             changes.iter().all(|(key, _)| is_key(key)),
             "a property name can contain only letters, digits, $, ., _ and -"
         );

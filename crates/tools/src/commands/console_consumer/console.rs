@@ -9,7 +9,7 @@ use clap::Args;
 use tokio::time::timeout;
 
 use super::format::Format;
-use crate::arguments::{Brokers, demand};
+use crate::arguments::{Brokers, ensure_usage};
 use crate::consumer::Consumed;
 use crate::output::Output;
 use crate::properties::Properties;
@@ -99,7 +99,7 @@ impl Console {
 
         let groups = [self.group.as_deref(), from_file.raw("group.id"), properties.raw("group.id")];
         let groups = BTreeSet::from_iter(groups.into_iter().flatten());
-        demand!(groups.len() <= 1, "--group and the group.id property name different groups");
+        ensure_usage!(groups.len() <= 1, "--group and the group.id property name different groups");
         properties.set_given("group.id", self.group.as_ref());
         Ok(properties)
     }

@@ -11,7 +11,7 @@ use clap::{ArgGroup, Parser};
 use ottla_config::JavaRegex;
 
 use super::Tool;
-use crate::arguments::demand;
+use crate::arguments::ensure_usage;
 use crate::client::{EARLIEST, LATEST};
 use crate::consumer::{Consumed, Consumer, Position, Subscription};
 use crate::java;
@@ -97,9 +97,12 @@ impl ConsoleConsumer {
     fn properties(&self) -> anyhow::Result<Properties> {
         let mut properties = self.console.properties()?;
         let has_group = properties.raw("group.id").is_some();
-        demand!(!has_group || self.partition.is_none(), "--partition cannot be used with a consumer group");
+        ensure_usage!(
+            !has_group || self.partition.is_none(),
+            "--partition cannot be used with a consumer group"
+        );
         let has_other_reset = properties.text("auto.offset.reset").is_some_and(|policy| policy != "earliest");
-        demand!(
+        ensure_usage!(
             !(self.from_beginning && has_other_reset),
             "--from-beginning conflicts with auto.offset.reset"
         );

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Tool;
-use crate::arguments::{Brokers, demand};
+use crate::arguments::{Brokers, ensure_usage};
 use crate::java;
 use crate::output::Output;
 use crate::producer::{Producer, Record};
@@ -97,7 +97,7 @@ pub struct ConsoleProducer {
 impl Tool for ConsoleProducer {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         self.warn(out);
-        demand!(
+        ensure_usage!(
             self.line_reader.as_ref().is_none_or(|class| class.ends_with("LineMessageReader")),
             "a custom --line-reader class is not supported"
         );

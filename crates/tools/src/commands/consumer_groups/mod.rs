@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::Tool;
 use super::any_group::{Kind, Offsets, Verbs, chosen_words, committed, delete, found, group_type, is_active};
-use crate::arguments::{Nodes, demand};
+use crate::arguments::{Nodes, ensure_usage};
 use crate::client::Client;
 use crate::output::{Output, row, width};
 
@@ -42,8 +42,8 @@ impl Tool for ConsumerGroups {
         }
 
         let options = &self.verbs;
-        demand!(options.list || self.kind.is_none(), "--type requires --list");
-        demand!(!options.delete_offsets || !options.topic.is_empty(), "--delete-offsets needs --topic");
+        ensure_usage!(options.list || self.kind.is_none(), "--type requires --list");
+        ensure_usage!(!options.delete_offsets || !options.topic.is_empty(), "--delete-offsets needs --topic");
         options.check(KIND)?;
 
         let client = options.patient(self.nodes.client()?);

@@ -11,7 +11,7 @@ use clap::{ArgGroup, Parser, value_parser};
 use tokio::time::Instant;
 
 use super::Tool;
-use crate::arguments::demand;
+use crate::arguments::ensure_usage;
 use crate::java;
 use crate::output::Output;
 use crate::producer::{Producer, Record};
@@ -162,8 +162,11 @@ impl Tool for ProducerPerfTest {
     const HELPED: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
-        demand!(self.warmup_records < self.num_records, "--warmup-records must be fewer than --num-records");
-        demand!(
+        ensure_usage!(
+            self.warmup_records < self.num_records,
+            "--warmup-records must be fewer than --num-records"
+        );
+        ensure_usage!(
             (self.key_distribution == "none") == self.record_key_range.is_none(),
             "--key-distribution and --record-key-range must be used together"
         );

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::Tool;
 use super::any_group::{Kind, Offsets, Verbs, committed, complain, delete, found, is_active};
-use crate::arguments::{Brokers, demand};
+use crate::arguments::{Brokers, ensure_usage};
 use crate::client::{Client, Result, check};
 use crate::output::{Output, joined};
 use crate::partition::TopicPartition;
@@ -119,20 +119,20 @@ impl StreamsGroups {
     fn check(&self) -> anyhow::Result<()> {
         let options = &self.verbs;
         let reset = &self.verbs.reset;
-        demand!(options.describe || !self.topology, "--topology requires --describe");
-        demand!(
+        ensure_usage!(options.describe || !self.topology, "--topology requires --describe");
+        ensure_usage!(
             options.reset_offsets || !(reset.dry_run || reset.execute),
             "--dry-run and --execute require --reset-offsets"
         );
-        demand!(
+        ensure_usage!(
             !options.delete_offsets || reset.all_topics || !options.topic.is_empty(),
             "specify --input-topic or --all-input-topics"
         );
-        demand!(
+        ensure_usage!(
             !self.delete_all_internal_topics || options.delete || reset.execute,
             "--delete-all-internal-topics requires --delete, or --reset-offsets with --execute"
         );
-        demand!(
+        ensure_usage!(
             self.delete_internal_topic.is_empty() || self.delete_all_internal_topics || reset.execute,
             "--delete-internal-topic requires --reset-offsets with --execute"
         );

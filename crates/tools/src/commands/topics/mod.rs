@@ -13,7 +13,7 @@ use ottla_wire::{ErrorCode, Uuid};
 use serde_json::json;
 
 use super::Tool;
-use crate::arguments::{Brokers, demand};
+use crate::arguments::{Brokers, ensure_usage};
 use crate::client::{Client, Topic, check};
 use crate::java;
 use crate::output::{Output, joined};
@@ -106,15 +106,21 @@ impl Topics {
             eprintln!("--delete-config has no effect: use kafka-configs --alter --delete-config");
         }
 
-        demand!(
+        ensure_usage!(
             !self.alter || self.config.is_empty(),
             "--alter cannot change topic configs: use kafka-configs --alter"
         );
         let has_conflict = self.create && self.replica_assignment.is_some() && self.partitions.is_some();
-        demand!(!has_conflict, "--replica-assignment determines the partition count: remove --partitions");
+        ensure_usage!(
+            !has_conflict,
+            "--replica-assignment determines the partition count: remove --partitions"
+        );
 
         let specified = (self.topic.is_some(), self.topic_id.is_some());
-        demand!(!self.if_exists || specified != (false, false), "--if-exists needs --topic or --topic-id");
+        ensure_usage!(
+            !self.if_exists || specified != (false, false),
+            "--if-exists needs --topic or --topic-id"
+        );
         if self.describe && self.if_exists && specified == (true, true) {
             out.warning("Only topic id will be used when both --topic and --topic-id are specified and topicId is not Uuid.ZERO_UUID");
         }

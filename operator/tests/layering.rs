@@ -14,6 +14,7 @@ fn no_two_modules_need_each_other() {
 fn no_two_steps_of_a_pass_need_each_other() {
     let steps = Steps::of_a_pass();
     assert_eq!(cycle(steps.0.path()).expect("readable sources"), None);
+
     steps.append("observe/mod.rs", "use crate::{cluster::status, names};");
     let cycle = cycle(steps.0.path()).expect("readable sources").expect("a cycle that was made");
     assert!(cycle.contains(&"observe".to_owned()) && cycle.contains(&"status".to_owned()), "{cycle:?}");
@@ -54,7 +55,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// What is in `cluster` is at the top of the copy; a module of `cluster` itself finds it with `super`, too.
+/// Rewrites paths so that `cluster` becomes the crate root. Its direct children also refer to it as `super`.
 fn as_crate(text: &str, is_step: bool) -> String {
     let text = text.replace("cluster::", "crate::");
     if is_step { text.replace("super::", "crate::") } else { text }

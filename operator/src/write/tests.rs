@@ -7,10 +7,10 @@ use std::{
     time::Duration,
 };
 
-/// What was asked of the API server: method, path with query, body.
+/// The requests that the API server received: method, path with query, body.
 pub type Requests = Arc<Mutex<Vec<(String, String, Value)>>>;
 
-/// A writer to an API server that answers every request with `answer`.
+/// A writer to a mock API server whose responses come from `handler`.
 pub fn writer(
     leadership: Leadership,
     answer: impl Fn(&str, &str) -> (u16, Value) + Send + 'static,
@@ -30,6 +30,7 @@ pub fn writer(
             respond.send_response(Response::builder().status(code).body(body).unwrap());
         }
     });
+
     (Writer::new(Client::new(service, "shop"), leadership, Arc::default()), asked)
 }
 
@@ -52,7 +53,7 @@ fn status(code: u16) -> (u16, Value) {
     (code, body)
 }
 
-/// The same in a line each, without bodies.
+/// The method and path of each request.
 pub fn steps(asked: &Requests) -> Vec<String> {
     asked.lock().unwrap().iter().map(|(method, path, _)| format!("{method} {path}")).collect()
 }
@@ -65,6 +66,7 @@ async fn a_new_object_is_looked_for_and_then_applied() {
         "GET" => status(404),
         _ => (200, serde_json::to_value(ours()).unwrap()),
     });
+
     writer.apply("shop", &[ours()], &[]).await.unwrap();
     let apply = format!("PATCH {PATH}?&force=true&fieldManager={FIELD_MANAGER}");
     assert_eq!(steps(&asked), [format!("GET {PATH}"), apply]);
@@ -84,6 +86,7 @@ async fn an_object_that_is_as_it_was_left_is_not_written_again() {
         assert_eq!(writer.apply("shop", &[ours()], &[present]).await.unwrap(), [ours()]);
     }
     assert_eq!(steps(&asked).len(), 1);
+
     let by_hand = ConfigMap { data: Some([("key".to_owned(), "other".to_owned())].into()), ..ours() };
     writer.apply("shop", &[ours()], &[by_hand]).await.unwrap();
     assert_eq!(steps(&asked).len(), 2);
@@ -106,12 +109,14 @@ async fn somebody_elses_object_is_not_taken_over() {
 async fn without_the_lease_nothing_is_asked() {
     let lapsed = Leadership::lapsed();
     let (writer, asked) = writer(lapsed, |_, _| status(500));
+
     let results = [
         writer.apply("shop", &[ours()], &[ours()]).await.map(drop),
         writer.delete::<Pod>("shop", "p", "u".into()).await,
         writer.status::<Pod>("shop", "p", &json!({})).await,
         writer.prune("shop", "owner", &[owned()], &[]).await,
     ];
+
     for result in results {
         assert!(matches!(result, Err(WriteError::NotLeader)), "{result:?}");
     }
@@ -136,6 +141,7 @@ async fn only_what_is_owned_and_unwanted_is_pruned_and_only_that_very_object() {
     writer.prune("shop", "owner", &[ours()], &[]).await.unwrap();
     writer.prune("shop", "owner", &[owned()], &["demo-main-0".to_owned()]).await.unwrap();
     assert!(steps(&asked).is_empty());
+
     writer.prune("shop", "owner", &[owned()], &[]).await.unwrap();
     let asked = asked.lock().unwrap();
     assert_eq!(asked.len(), 1);
@@ -156,6 +162,7 @@ async fn the_successor_of_what_was_meant_is_left_alone_however_the_api_server_pu
         body["details"] = json!({"causes": [{"reason": "FieldValueInvalid", "field": field, "message": "field is immutable"}]});
         (code, body)
     };
+
     for (answer, is_harmless) in [
         (status(404), true),
         (status(409), true),
@@ -185,13 +192,14 @@ async fn an_api_server_that_does_not_answer_is_given_up() {
     let (service, _handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
     let writer = Writer::new(Client::new(service, "shop"), Leadership::always(), Arc::default());
     let objects = [ours()];
+
     let start = tokio::time::Instant::now();
     let result = writer.apply("shop", &objects, &objects).await;
     assert!(matches!(result, Err(WriteError::Deadline { .. })));
     assert_eq!(start.elapsed(), REQUEST);
 }
 
-/// A writer to an API server whose admission webhooks take so long.
+/// A writer to an API server whose admission webhooks delay each response by `webhooks`.
 fn slow_writer(leadership: Leadership, webhooks: Duration) -> Writer {
     let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
     tokio::spawn(async move {

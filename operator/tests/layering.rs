@@ -5,18 +5,18 @@ use ottla_testkit::layering::cycle;
 use std::{fs, io, path::Path};
 
 #[test]
-fn no_two_modules_need_each_other() {
+fn modules_have_no_import_cycle() {
     let cycle = cycle(Path::new(env!("CARGO_MANIFEST_DIR")));
     assert_eq!(cycle.expect("readable sources"), None);
 }
 
 #[test]
-fn no_two_steps_of_a_pass_need_each_other() {
+fn reconciliation_steps_have_no_import_cycle() {
     let steps = Steps::of_a_pass();
     assert_eq!(cycle(steps.0.path()).expect("readable sources"), None);
 
     steps.append("observe/mod.rs", "use crate::{cluster::status, names};");
-    let cycle = cycle(steps.0.path()).expect("readable sources").expect("a cycle that was made");
+    let cycle = cycle(steps.0.path()).expect("readable sources").expect("the injected cycle");
     assert!(cycle.contains(&"observe".to_owned()) && cycle.contains(&"status".to_owned()), "{cycle:?}");
 }
 
@@ -46,9 +46,10 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
         let target = to.join(path.file_name().unwrap_or_default());
         if path.is_dir() {
             copy(&path, &target)?;
-        } else if path.extension().is_some_and(|it| it == "rs") {
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
             let is_step = from.ends_with("cluster")
-                || (from.parent().is_some_and(|it| it.ends_with("cluster")) && path.ends_with("mod.rs"));
+                || (from.parent().is_some_and(|parent| parent.ends_with("cluster"))
+                    && path.ends_with("mod.rs"));
             fs::write(target, as_crate(&fs::read_to_string(path)?, is_step))?;
         }
     }

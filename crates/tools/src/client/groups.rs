@@ -244,7 +244,7 @@ impl Client {
     /// Fetches all committed offsets of a group.
     pub async fn committed(&self, group: &Str) -> Result<BTreeMap<TopicPartition, Committed>> {
         let request = OffsetFetchRequest { group_id: group.clone(), topics: None, ..Default::default() };
-        let response = self.ask_coordinator(group, &request, |it| it.error_code).await?;
+        let response = self.ask_coordinator(group, &request, |response| response.error_code).await?;
         check(response.error_code, None)?;
 
         let mut all = BTreeMap::new();

@@ -49,8 +49,8 @@ struct Forgotten {
 }
 
 #[derive(Debug, Args)]
-#[command(mut_arg("bootstrap_server", |it| it.short('b')), mut_arg("bootstrap_controller", |it| it.short('C')))]
-#[command(mut_arg("command_config", |it| it.short('c')))]
+#[command(mut_arg("bootstrap_server", |arg| arg.short('b')), mut_arg("bootstrap_controller", |arg| arg.short('C')))]
+#[command(mut_arg("command_config", |arg| arg.short('c')))]
 struct Way {
     #[command(flatten)]
     nodes: Nodes,

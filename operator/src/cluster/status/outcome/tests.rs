@@ -80,7 +80,7 @@ fn reports_the_finding_with_the_highest_priority() {
 
     for (reason, fix) in order {
         assert_eq!(fixture.outcome().reason, reason);
-        mend(&mut fixture);
+        fix(&mut fixture);
     }
 }
 

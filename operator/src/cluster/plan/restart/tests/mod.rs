@@ -540,7 +540,7 @@ fn waits_while_another_replica_is_out_of_sync() {
 fn waits_while_the_placement_or_quorum_is_unknown() {
     for clear in [|a: &mut KafkaState| a.placement = None, |a: &mut KafkaState| a.quorum = None] {
         let mut world = world(three, more_partitions);
-        forget(&mut world.answers);
+        clear(&mut world.answers);
         assert!(world.plan().write.is_empty());
     }
 }

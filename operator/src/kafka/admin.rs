@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 const BROKER: i8 = 4;
 /// `FeatureUpdate.UpgradeType.UPGRADE`.
 const UPGRADE: i8 = 1;
-/// The timeout sent to the controller. Must be below [`crate::lease::WRITE`].
+/// The timeout sent to the controller. Must be below [`crate::lease::KAFKA_WRITE_TIMEOUT`].
 pub(super) const TIMEOUT_MS: i32 = 3_000;
 
 /// An admin client for one cluster.

@@ -2,12 +2,13 @@
 //! their caches warm.
 //!
 //! [`Election`] uses only the observed Lease and a monotonic clock, so clock skew between instances does not
-//! matter. The leader stops writing before a standby can start: its leadership expires [`HOLD`] after it
-//! *sent* the last successful renewal, while a standby waits [`LEASE`] after it last *observed* a change.
+//! matter. The leader stops writing before a standby can start: its leadership expires [`RENEW_DEADLINE`]
+//! after it *sent* the last successful renewal, while a standby waits [`LEASE_DURATION`] after it last
+//! *observed* a change.
 //!
 //! A Kubernetes write may span any number of renewals, and is cancelled when leadership ends. A Kafka write
-//! in flight at that point times out within [`WRITE`]. If the network delivers a cancelled write even later,
-//! the new leader sees it through its watch and corrects it.
+//! in flight at that point times out within [`KAFKA_WRITE_TIMEOUT`]. If the network delivers a cancelled
+//! write even later, the new leader sees it through its watch and corrects it.
 
 use jiff::Timestamp;
 use k8s_openapi::{

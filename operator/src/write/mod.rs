@@ -443,7 +443,7 @@ impl Writer {
     }
 
     /// Every write goes through here. It starts only while the Lease is held, and is cancelled when the Lease
-    /// is lost or after [`REQUEST`].
+    /// is lost or after [`KUBE_REQUEST_TIMEOUT`].
     async fn write<K: Resource<DynamicType = ()>, T>(
         &self,
         name: &str,

@@ -86,7 +86,8 @@ pub struct Link {
 }
 
 impl Link {
-    /// Sends a mutating request. It starts only while the Lease is held, and times out after [`WRITE`].
+    /// Sends a mutating request. It starts only while the Lease is held, and times out after
+    /// [`KAFKA_WRITE_TIMEOUT`].
     ///
     /// # Errors
     /// Fails like [`Self::send`], or if the Lease is not held.

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-/// Defines the codes: number, variant, name in Kafka's tools and documentation, whether to try again,
-/// meaning.
+/// Defines the error codes. Each row has the number, the variant, Kafka's name, whether the error is
+/// retriable, and a description.
 macro_rules! error_codes {
     ($($code:literal $variant:ident $name:ident $retry:ident $text:literal;)*) => {
-        /// What a response says about the request or a part of it. Displayed in words.
+        /// An error code in a response. `Display` prints its description.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -53,7 +53,7 @@ impl ErrorCode {
         self.row().0
     }
 
-    /// Whether Kafka's clients try the request again.
+    /// Whether Kafka's clients retry the request.
     pub fn is_retriable(self) -> bool {
         self.row().1
     }

@@ -1,4 +1,4 @@
-//! Requests and responses with their headers, as they follow the four bytes of length on a connection.
+//! Requests and responses with their headers, without the four-byte length prefix.
 
 use bytes::Bytes;
 
@@ -18,6 +18,7 @@ pub fn decode_request_header(frame: Bytes) -> Result<(RequestHeader, Decoder), D
         (Ok(Ok(key)), Ok(version)) if version <= key.latest_version() => key.request_header_version(version),
         _ => 1,
     };
+
     let header = RequestHeader::decode(&mut d, version)?;
     Ok((header, d))
 }
@@ -36,6 +37,7 @@ pub fn encode_request<R: Request>(
         client_id,
         ..Default::default()
     };
+
     let mut e = Encoder::for_message();
     header.encode(&mut e, R::KEY.request_header_version(version))?;
     request.encode(&mut e, version)?;

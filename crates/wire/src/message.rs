@@ -1,4 +1,4 @@
-//! What all generated types share.
+//! The traits that the generated types implement.
 
 use std::ops::RangeInclusive;
 
@@ -7,8 +7,8 @@ use bytes::Bytes;
 use crate::ApiKey;
 use crate::codec::{DecodeError, DecodeFault, Decoder, EncodeError, EncodeFault, Encoder};
 
-/// A struct of the schemas, read and written field by field. The version is the enclosing message's and is
-/// taken to be one that exists; [`Message`] checks it.
+/// A struct from the schemas, read and written field by field. The version is that of the enclosing message,
+/// and is assumed to be valid because [`Message`] checks it.
 pub trait Fields: Sized + Default {
     /// Reads the struct.
     fn read(d: &mut Decoder, version: i16) -> Result<Self, DecodeFault>;
@@ -17,7 +17,7 @@ pub trait Fields: Sized + Default {
     fn write(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeFault>;
 }
 
-/// A message, record or header: a struct with versions of its own.
+/// A top-level, versioned struct: a message, record or header.
 pub trait Message: Fields {
     /// The schema's name.
     const NAME: &'static str;
@@ -26,7 +26,7 @@ pub trait Message: Fields {
     /// The first version with compact lengths and tagged fields.
     const FLEXIBLE_FROM: Option<i16>;
 
-    /// Reads the message; what follows it is left in `d`.
+    /// Reads the message, and leaves any following bytes in `d`.
     fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
         let message = if Self::VERSIONS.contains(&version) {
             Self::read(d, version)
@@ -36,7 +36,8 @@ pub trait Message: Fields {
         message.map_err(|fault| decode_error::<Self>(d, version, fault))
     }
 
-    /// Writes the message. Fails on a value that the version cannot express; then `e` holds a part of it.
+    /// Writes the message. Fails on a value that the version cannot express, which leaves partial output in
+    /// `e`.
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError> {
         let written = if Self::VERSIONS.contains(&version) {
             self.write(e, version)
@@ -51,13 +52,13 @@ pub trait Message: Fields {
 pub trait Request: Message {
     /// The API that it belongs to.
     const KEY: ApiKey;
-    /// The answer's body.
+    /// The response body.
     type Response: Message;
 }
 
-/// A record that is identified by a number: in the metadata log, or a coordinator's key or value.
+/// A record with a type ID: a metadata record, or a coordinator record's key or value.
 pub trait Record: Message {
-    /// The number.
+    /// The record's type ID.
     const API_KEY: i16;
 }
 

@@ -10,10 +10,12 @@ pub fn murmur2(data: &[u8]) -> u32 {
         let mixed = u32::from_le_bytes(*word).wrapping_mul(M);
         hash = hash.wrapping_mul(M) ^ (mixed ^ (mixed >> 24)).wrapping_mul(M);
     }
+
     if !rest.is_empty() {
         hash =
             (hash ^ rest.iter().rev().fold(0, |tail, byte| (tail << 8) | u32::from(*byte))).wrapping_mul(M);
     }
+
     hash = (hash ^ (hash >> 13)).wrapping_mul(M);
     hash ^ (hash >> 15)
 }

@@ -1,17 +1,17 @@
 //! Variable-length integers on plain byte slices, as records and metadata frames use them.
 //!
-//! Seven bits a byte, least significant first; signed ones in zigzag order. At most 5 bytes for 32 bits and
-//! 10 for 64.
+//! Each byte holds seven bits, least significant first. Signed integers use zigzag encoding. A 32-bit integer
+//! needs at most 5 bytes, and a 64-bit integer at most 10.
 
 use bytes::BufMut;
 
-/// Why a variable-length integer could not be read.
+/// An invalid variable-length integer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum VarintError {
-    /// The bytes end within it.
+    /// The input ends in the middle of the integer.
     #[error("truncated varint")]
     Truncated,
-    /// It does not end within the bytes that its type can have, or its value does not fit.
+    /// The encoding is too long, or the value is too large for its type.
     #[error("varint out of range")]
     Overflow,
 }
@@ -65,12 +65,12 @@ pub fn write_varlong(out: &mut impl BufMut, value: i64) {
     write_unsigned_varlong(out, ((value << 1) ^ (value >> 63)).cast_unsigned());
 }
 
-/// How many bytes [`write_varint`] appends.
+/// The number of bytes that [`write_varint`] appends.
 pub fn varint_len(value: i32) -> usize {
     unsigned_varlong_len(u64::from(((value << 1) ^ (value >> 31)).cast_unsigned()))
 }
 
-/// How many bytes [`write_varlong`] appends.
+/// The number of bytes that [`write_varlong`] appends.
 pub fn varlong_len(value: i64) -> usize {
     unsigned_varlong_len(((value << 1) ^ (value >> 63)).cast_unsigned())
 }
@@ -89,11 +89,13 @@ fn read_bits(bytes: &mut &[u8], max_bytes: u32) -> Result<u64, VarintError> {
         if n == 9 && bits > 1 {
             return Err(VarintError::Overflow);
         }
+
         value |= bits << (7 * n);
         if byte & 0x80 == 0 {
             return Ok(value);
         }
     }
+
     Err(VarintError::Overflow)
 }
 
@@ -111,6 +113,7 @@ mod tests {
             prop_assert_eq!(out.len(), varint_len(int));
             write_varlong(&mut out, long);
             prop_assert_eq!(out.len(), varint_len(int) + varlong_len(long));
+
             let mut bytes = out.as_slice();
             prop_assert_eq!(read_varint(&mut bytes), Ok(int));
             prop_assert_eq!(read_varlong(&mut bytes), Ok(long));
@@ -125,6 +128,7 @@ mod tests {
             write_varlong(&mut out, value);
             assert_eq!(read_varlong(&mut out.as_slice()), Ok(value));
         }
+
         assert_eq!(read_unsigned_varint(&mut [0x80_u8].as_slice()), Err(VarintError::Truncated));
         assert_eq!(
             read_unsigned_varint(&mut [0xff, 0xff, 0xff, 0xff, 0x1f].as_slice()),

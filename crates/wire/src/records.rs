@@ -1,4 +1,4 @@
-//! What is written to the metadata log, to the coordinators' topics and to control batches, with its framing.
+//! The records of the metadata log, the coordinators' topics and control batches, and their framing.
 
 use bytes::Bytes;
 
@@ -49,6 +49,7 @@ pub fn decode_frame(bytes: Bytes) -> Result<Frame, DecodeFault> {
         FRAME_VERSION => {}
         other => return Err(DecodeFault::FrameVersion(other)),
     }
+
     let api_key = frame_number(&mut d)?;
     let version = frame_number(&mut d)?;
     Ok(Frame { api_key, version, body: d.rest() })
@@ -64,7 +65,7 @@ pub fn encode_key<R: Record>(key: &R) -> Result<Bytes, EncodeError> {
 }
 
 /// Writes the value of a coordinator's record: its version in two bytes, and the body. The consumer
-/// protocol's subscriptions and assignments, and the value of an end-of-transaction marker look the same.
+/// protocol's subscriptions and assignments, and the value of a transaction marker, use the same format.
 pub fn encode_value<M: Message>(value: &M, version: i16) -> Result<Bytes, EncodeError> {
     prefixed(value, version, version)
 }
@@ -73,6 +74,7 @@ fn prefixed<M: Message>(message: &M, prefix: i16, version: i16) -> Result<Bytes,
     let mut e = Encoder::for_message();
     e.i16(prefix);
     message.encode(&mut e, version)?;
+
     let region = EncodeError { message: M::NAME, version, fault: EncodeFault::Region };
     e.finish().into_bytes().ok_or(region)
 }
@@ -83,7 +85,7 @@ pub fn split_prefix(bytes: Bytes) -> Result<(i16, Bytes), DecodeFault> {
     Ok((d.i16()?, d.rest()))
 }
 
-/// Reads what [`encode_value`] wrote.
+/// The inverse of [`encode_value`].
 pub fn decode_value<M: Message>(bytes: Bytes) -> Result<M, DecodeError> {
     let fault = |fault| DecodeError { message: M::NAME, version: -1, position: 0, fault };
     let (version, body) = split_prefix(bytes).map_err(fault)?;

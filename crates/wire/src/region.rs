@@ -1,4 +1,4 @@
-//! Record data as it travels through a message: bytes in memory, or a piece of a segment file.
+//! The record data in a message: bytes in memory, or a region of a segment file.
 
 use std::fs::File;
 use std::io;
@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// A stretch of a file that goes to the socket without passing through memory. The file stays readable after
-/// it was renamed or unlinked.
+/// A byte range of a file that is sent to the socket with zero-copy. The file stays readable after it is
+/// renamed or unlinked.
 #[derive(Debug, Clone)]
 pub struct FileRegion {
     /// The file, open for reading.
     pub file: Arc<File>,
-    /// Where the region starts, in bytes from the start of the file.
+    /// The region's byte offset in the file.
     pub position: u64,
-    /// How many bytes it has.
+    /// The region's length in bytes.
     pub len: usize,
 }
 
@@ -55,12 +55,12 @@ impl Records {
         }
     }
 
-    /// Whether there is not a single byte.
+    /// Whether the size is zero.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The batches, read if they are in a file.
+    /// Returns the batches, and reads them from the file if necessary.
     ///
     /// # Errors
     /// As [`FileRegion::read`].

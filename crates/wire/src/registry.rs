@@ -1,10 +1,10 @@
-//! All messages in one list, for tests, fuzzing and tools that treat every message alike.
+//! A list of all messages, for tests, fuzzing and tools that handle messages generically.
 
 pub use crate::generated::registry::SCHEMAS;
 pub use crate::schema::{Kind, Recoded, Schema};
 
 impl Schema {
-    /// The schema of that name.
+    /// Looks up a schema by name.
     pub fn by_name(name: &str) -> Option<&'static Self> {
         SCHEMAS.iter().find(|schema| schema.name == name)
     }

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use crate::codec::{DecodeError, EncodeError, EncodeFault};
 use crate::message::{Message, decode_exact, encode_to_bytes};
 
-/// The outcome of reading and then of writing.
+/// The result of decoding a message (outer) and encoding it again (inner).
 pub type Recoded = Result<Result<Bytes, EncodeError>, DecodeError>;
 
-/// What a message is used for.
+/// The role of a message in the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A request's body.
@@ -36,11 +36,11 @@ pub struct Schema {
     pub name: &'static str,
     /// The folder of its schema.
     pub family: &'static str,
-    /// What it is used for.
+    /// The message's role.
     pub kind: Kind,
     /// The API key or record type.
     pub key: Option<i16>,
-    /// The versions that exist.
+    /// The supported versions.
     pub versions: RangeInclusive<i16>,
     /// The first flexible version.
     pub flexible_from: Option<i16>,
@@ -79,10 +79,10 @@ impl Schema {
         (self.recode)(bytes, from, to)
     }
 
-    /// Whether a message that can be read can also be written, and from then on comes back unchanged.
+    /// Whether a decodable message can be encoded, and the result then round-trips unchanged.
     ///
-    /// Also true for bytes that cannot be read, and for a message that has a tag twice: like Kafka we read
-    /// it, but never write it.
+    /// Also true for undecodable bytes, and for a message with a duplicate tag. Like Kafka, we decode such a
+    /// message but never encode it.
     pub fn settles(&self, bytes: Bytes, version: i16) -> bool {
         match self.recode(bytes, version, version) {
             Ok(Ok(written)) => self.recode(written.clone(), version, version) == Ok(Ok(written)),

@@ -1,4 +1,4 @@
-//! The protocol's value types that Rust has no type for.
+//! The protocol's string and UUID types.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ pub type Str = bytestring::ByteString;
 pub struct Uuid([u8; 16]);
 
 impl Uuid {
-    /// All zero: absent.
+    /// The all-zero ID, which means "no ID".
     pub const ZERO: Self = Self([0; 16]);
 
     /// The id with these bytes, most significant first.
@@ -66,6 +66,7 @@ impl FromStr for Uuid {
             [head @ .., last] if head.len() == 21 => (head, *last),
             _ => return Err(invalid()),
         };
+
         let value =
             |letter: u8| BASE64.iter().position(|c| *c == letter).and_then(|at| u128::try_from(at).ok());
         let mut bits = 0_u128;
@@ -88,6 +89,7 @@ mod tests {
         assert_eq!(id.to_string(), "Wx8A_wECAwQFBgcICQr7_g");
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!("Wx8A_wECAwQFBgcICQr7_g==".parse(), Ok(id));
+
         for wrong in ["", "AAAA", "AAAAAAAAAAAAAAAAAAAAA+", "AAAAAAAAAAAAAAAAAAAAAAA", "ÄÄÄÄÄÄÄÄÄÄÄ"]
         {
             assert!(wrong.parse::<Uuid>().is_err(), "{wrong}");

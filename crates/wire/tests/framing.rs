@@ -1,4 +1,4 @@
-//! Headers, frames of records, and how large fields travel through an encoder.
+//! Tests of headers, record framing, and zero-copy encoding of large fields.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -36,10 +36,12 @@ fn metadata_records_have_kafkas_frame() {
     (id[7], id[15]) = (1, 2);
     let topic = TopicRecord { name: "orders".into(), topic_id: Uuid::from_bytes(id), ..Default::default() };
     assert_eq!(encode_framed(&topic, 0).unwrap(), golden_frame("metadata"));
+
     let frame = decode_frame(golden_frame("metadata")).unwrap();
     assert_eq!((frame.api_key, frame.version), (TopicRecord::API_KEY, 0));
     assert_eq!(decode_exact::<TopicRecord>(frame.body.clone(), 0).unwrap(), topic);
     assert_eq!(frame.encode().unwrap(), golden_frame("metadata"));
+
     assert_eq!(decode_frame(Bytes::from_static(&[2, 2, 0])), Err(DecodeFault::FrameVersion(2)));
     assert!(decode_frame(Bytes::from_static(&[1, 0xff, 0xff, 0x7f, 0])).is_err());
 }
@@ -50,6 +52,7 @@ fn coordinator_records_have_kafkas_prefixes() {
     let value = OffsetCommitValue { offset: 42, metadata: "m".into(), ..Default::default() };
     assert_eq!(encode_key(&key).unwrap(), golden_frame("key"));
     assert_eq!(encode_value(&value, 3).unwrap(), golden_frame("value"));
+
     let (kind, body) = split_prefix(golden_frame("key")).unwrap();
     assert_eq!((kind, decode_exact(body, 0).unwrap()), (OffsetCommitKey::API_KEY, key));
     assert_eq!(decode_value::<OffsetCommitValue>(golden_frame("value")).unwrap(), value);
@@ -75,6 +78,7 @@ fn the_header_of_an_unknown_version_can_be_read() {
         frame.extend_from_slice(&i16::to_be_bytes(key));
         frame.extend_from_slice(&i16::to_be_bytes(version));
         frame.extend_from_slice(&[0, 0, 0, 9, 0, 1, b'c', 0, 0xff]);
+
         let (header, _) = decode_request_header(frame.into()).unwrap();
         assert_eq!(
             (header.request_api_key, header.request_api_version, header.correlation_id),
@@ -120,6 +124,7 @@ fn decoded_records_are_a_slice_of_the_frame() {
     let partition = PartitionData { records: Some(Bytes::from(vec![7; 100]).into()), ..Default::default() };
     let topic = FetchableTopicResponse { partitions: vec![partition], ..Default::default() };
     let response = FetchResponse { responses: vec![topic], ..Default::default() };
+
     let frame = encode_to_bytes(&response, 12).unwrap();
     let read: FetchResponse = decode_exact(frame.clone(), 12).unwrap();
     assert_eq!(read, response);
@@ -135,6 +140,7 @@ fn unknown_tagged_fields_are_written_in_order_and_only_once() {
     let bytes = encode_to_bytes(&request, 3).unwrap();
     let read: ApiVersionsRequest = decode_exact(bytes, 3).unwrap();
     assert_eq!(read.unknown_tagged_fields, [field(3), field(9)]);
+
     request.unknown_tagged_fields.push(field(9));
     assert_eq!(encode_to_bytes(&request, 3).unwrap_err().fault, EncodeFault::DuplicateTag(9));
 }
@@ -148,6 +154,7 @@ fn what_a_version_cannot_say_is_refused_by_name() {
         error.to_string(),
         "MetadataRequest version 0: MetadataRequest.topics is null, which this version does not allow"
     );
+
     let request = MetadataRequest { allow_auto_topic_creation: false, ..Default::default() };
     let error = encode_to_bytes(&request, 3).unwrap_err();
     assert_eq!(error.fault, EncodeFault::NotInVersion("MetadataRequest.allow_auto_topic_creation"));
@@ -158,6 +165,7 @@ fn strings_must_be_utf8_and_arrays_must_fit() {
     let fault = |bytes: &'static [u8]| {
         decode_exact::<MetadataRequest>(Bytes::from_static(bytes), 1).unwrap_err().fault
     };
+
     assert_eq!(fault(&[0, 0, 0, 1, 0, 2, 0xc3, 0x28]), DecodeFault::Utf8);
     assert_eq!(
         fault(&[0x7f, 0xff, 0xff, 0xff, 0]),

@@ -1,5 +1,5 @@
-//! What Apache Kafka's own classes wrote is read and written again, byte for byte: every message, every
-//! version.
+//! Checks that messages encoded by Apache Kafka's own classes round-trip byte for byte, for every message
+//! type and version.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -51,6 +51,7 @@ fn there_are_goldens_for_every_message_and_version() {
             assert!(covered.contains(&(schema.name, version)), "{} {version}", schema.name);
         }
     }
+
     assert!(SCHEMAS.len() > 250);
     for variant in ["default", "filled", "nulls", "edge", "tagged"] {
         assert!(goldens().any(|golden| golden.variant == variant), "{variant}");
@@ -78,6 +79,7 @@ fn messages_move_between_versions() {
             }
         }
     }
+
     assert!(written > 1000 && refused > 100, "{written} written, {refused} refused");
 }
 
@@ -96,6 +98,7 @@ fn error_codes_are_those_of_kafka() {
     let ours =
         ErrorCode::ALL.iter().map(|code| format!("{} {} {}", code.code(), code.name(), code.is_retriable()));
     assert_eq!(ours.collect::<Vec<_>>(), include_str!("../golden/errors.txt").lines().collect::<Vec<_>>());
+
     for code in ErrorCode::ALL {
         assert_eq!(ErrorCode::try_from(code.code()), Ok(*code));
         assert!(!code.to_string().is_empty());
@@ -114,6 +117,7 @@ fn api_keys_are_those_of_kafka() {
         let max = key.max_version();
         format!("{} {key} {min} {latest} {max}{}", key.code(), headers.collect::<String>())
     });
+
     assert_eq!(ours.collect::<Vec<_>>(), include_str!("../golden/api-keys.txt").lines().collect::<Vec<_>>());
     assert_eq!(ApiKey::try_from(1), Ok(ApiKey::Fetch));
     assert!(ApiKey::try_from(4).is_err());

@@ -1,5 +1,4 @@
-//! Bytes that are not a message are refused without a panic, and without taking much more memory than they
-//! have bytes.
+//! Checks that malformed input is rejected without a panic, and with memory use proportional to its size.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
@@ -16,7 +15,7 @@ use ottla_wire::records::{decode_frame, split_prefix};
 use ottla_wire::registry::{SCHEMAS, Schema};
 use ottla_wire::{DecodeFault, decode_request_header};
 
-/// The decoder's limits, and something for errors and for the first elements of a vector.
+/// The decoder's limits, plus some slack for errors and a vector's initial capacity.
 const MEMORY_PER_BYTE: u64 = 16;
 const MEMORY_BASE: u64 = 64 * 1024 + 4096;
 
@@ -47,17 +46,18 @@ fn mutations_do_no_harm() {
             drop(split_prefix(mutated));
         }
     }
+
     assert!(read > 1000, "too few of the mutations are still messages: {read}");
 }
 
-/// Bytes that are at once lengths, counts and contents.
+/// A repeated byte acts as every length, count and value.
 #[test]
 fn monotonous_bytes_do_no_harm() {
     for schema in SCHEMAS {
         for version in schema.versions.clone() {
             for byte in [0_u8, 1, 2, 3, 7, 0x40, 0x7f, 0x80, 0xff] {
                 decode_measured(schema, vec![byte; 3000].into(), version);
-                // Counts that the remaining bytes could hold, in either form.
+                // Counts that fit in the remaining bytes, in fixed-width and compact encoding.
                 for count in
                     [vec![0, 0, 0x3f, 0xf0], vec![0xf0, 0x7f], vec![0, 0, 0x0b, 0xb0], vec![0xb0, 0x17]]
                 {
@@ -74,10 +74,11 @@ fn monotonous_bytes_do_no_harm() {
 
 #[test]
 fn many_tiny_structs_are_refused() {
-    // 60,000 topics, each of them an empty name, an error code and an end of tags.
+    // 60,000 topics, each with an empty name, an error code and no tagged fields.
     let mut bytes = vec![0, 0, 0, 0, 0xe1, 0xd4, 0x03];
     (0..60_000).for_each(|_| bytes.extend([1, 0, 0, 0]));
     bytes.push(0);
+
     let schema = Schema::by_name("DeleteTopicsResponse").unwrap();
     let error = schema.decode(bytes.clone().into(), 4).unwrap_err();
     assert_eq!(error.fault, DecodeFault::TooManyElements);
@@ -96,28 +97,30 @@ fn a_frame_of_40_megabytes_takes_no_memory_for_what_it_only_claims() {
         let used = allocation_counter::measure(|| assert!(!read(frame)));
         assert!(used.bytes_max < 4096, "{used:?}");
     };
+
     refused(tags_in_a_header, |frame| decode_request_header(frame).is_ok());
     refused(filled(&[]), |frame| Schema::by_name("MetadataRequest").unwrap().decode(frame, 9).is_ok());
     refused(filled(&[1, 1]), |frame| Schema::by_name("ApiVersionsRequest").unwrap().decode(frame, 3).is_ok());
 }
 
-/// The array has fewer elements than there are bytes left, so only the limit on the memory of all arrays
-/// refuses it.
+/// The array has fewer elements than there are bytes left, so only the memory budget rejects it.
 #[test]
 fn arrays_of_a_large_frame_take_no_more_than_their_share() {
     let topics = 8_000_000;
     let names = [4, b'a', b'b', b'c', 0].repeat(topics);
     let frame = Bytes::from([&[0x81, 0xa4, 0xe8, 0x03][..], &names, &[0, 0, 0, 0]].concat());
     let schema = Schema::by_name("MetadataRequest").unwrap();
+
     let used = allocation_counter::measure(|| assert!(schema.decode(frame, 9).is_err()));
     assert!(used.bytes_max < 129 << 20, "{used:?}");
 }
 
-/// Whether the bytes are a message; fails when too much memory was in use on the way.
+/// Returns whether the bytes decode. Panics if the peak memory use exceeds the limit.
 fn decode_measured(schema: &'static Schema, bytes: Bytes, version: i16) -> bool {
     let mut read = false;
     let len = u64::try_from(bytes.len()).unwrap();
     let used = allocation_counter::measure(|| read = schema.decode(bytes, version).is_ok()).bytes_max;
+
     let allowed = MEMORY_BASE + MEMORY_PER_BYTE * len;
     assert!(used <= allowed, "{} version {version}: {used} bytes of memory for {len}", schema.name);
     read

@@ -1,4 +1,4 @@
-//! Writing of a message into [`Parts`].
+//! Encodes a message into [`Parts`].
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -8,17 +8,16 @@ use crate::primitive::write_unsigned_varint;
 use crate::region::{FileRegion, Records};
 use crate::types::Uuid;
 
-/// Byte fields of at least this size become a part of their own instead of being copied.
+/// Byte fields of at least this size become a separate part instead of being copied.
 const OWN_PART_FROM: usize = 4 * 1024;
 
-/// The answer to a produce of one partition is no larger, in bytes.
+/// The initial buffer size, which fits a Produce response for one partition.
 const SMALL_MESSAGE: usize = 128;
 
-/// The longest string there can be, in bytes. It holds even where the length is written as a varint.
+/// The maximum string length in bytes. It also applies if the length is written as a varint.
 pub(super) const MAX_STRING_LEN: usize = 0x7fff;
 
-/// Writes fields. Small ones are collected in a buffer; large bytes and file regions are passed on as they
-/// are.
+/// Writes fields. Small fields are collected in a buffer. Large byte fields and file regions are not copied.
 #[derive(Debug, Default)]
 pub struct Encoder {
     done: Parts,
@@ -40,12 +39,12 @@ impl Encoder {
         Self::default()
     }
 
-    /// An empty encoder for a whole message. A small one fits without growing step by step.
+    /// An empty encoder with enough capacity to write a small message without reallocating.
     pub(crate) fn for_message() -> Self {
         Self { done: Parts::default(), buffer: BytesMut::with_capacity(SMALL_MESSAGE) }
     }
 
-    /// How many bytes were written so far.
+    /// The number of bytes written so far.
     pub fn len(&self) -> usize {
         self.done.len() + self.buffer.len()
     }
@@ -55,7 +54,7 @@ impl Encoder {
         self.len() == 0
     }
 
-    /// What was written.
+    /// Returns the encoded parts.
     pub fn finish(mut self) -> Parts {
         self.flush();
         self.done
@@ -91,6 +90,7 @@ impl Encoder {
         if value.len() > MAX_STRING_LEN {
             return Err(EncodeFault::TooLong(value.len()));
         }
+
         if flexible {
             self.len_prefix(true, value.len())?;
         } else {
@@ -114,7 +114,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Writes bytes behind their length.
+    /// Writes bytes with a length prefix.
     pub fn bytes(&mut self, flexible: bool, value: &Bytes) -> Result<(), EncodeFault> {
         self.len_prefix(flexible, value.len())?;
         self.raw(value);
@@ -166,8 +166,8 @@ impl Encoder {
         }
     }
 
-    /// Writes a struct behind a marker, or null. The marker is a signed byte, negative for null; in a tagged
-    /// field it is an unsigned varint, zero for null.
+    /// Writes a null marker, and then the struct unless it is null. The marker is a signed byte, negative for
+    /// null. In a tagged field it is an unsigned varint, zero for null.
     pub fn nullable_struct<T>(
         &mut self,
         tagged: bool,
@@ -192,7 +192,7 @@ impl Encoder {
         }
     }
 
-    /// Writes a stretch of a file without a length.
+    /// Writes a file region without a length.
     pub fn region(&mut self, region: &FileRegion) {
         self.flush();
         self.done.push(Part::Region(region.clone()));
@@ -231,7 +231,7 @@ impl Encoder {
     }
 }
 
-/// The value of a field that the version does not allow to be null.
+/// Unwraps a field that must not be null in this version.
 pub(crate) fn required<'a, T>(value: &'a Option<T>, field: &'static str) -> Result<&'a T, EncodeFault> {
     value.as_ref().ok_or(EncodeFault::Null(field))
 }

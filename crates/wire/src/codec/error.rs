@@ -1,4 +1,4 @@
-//! What can be wrong with bytes to be read, or with a message to be written.
+//! Decoding and encoding errors.
 
 use std::ops::RangeInclusive;
 
@@ -12,21 +12,21 @@ pub struct DecodeError {
     pub message: &'static str,
     /// The version that it was read as.
     pub version: i16,
-    /// How far into the decoder's bytes reading came.
+    /// The byte position at which decoding failed.
     pub position: usize,
-    /// What was found there.
+    /// The cause of the failure.
     pub fault: DecodeFault,
 }
 
-/// What is wrong with bytes.
+/// The cause of a decoding error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeFault {
-    /// A field wants more bytes than there are.
+    /// A field needs more bytes than remain.
     #[error("the data ends early: {wanted} bytes needed, {remaining} remain")]
     Truncated {
-        /// What the field wants.
+        /// The number of bytes that the field needs.
         wanted: usize,
-        /// What is left.
+        /// The number of remaining bytes.
         remaining: usize,
     },
     /// An array claims more elements than there are bytes.
@@ -34,13 +34,13 @@ pub enum DecodeFault {
     ArrayTooLong {
         /// The claimed number of elements.
         claimed: usize,
-        /// What is left, in bytes.
+        /// The number of remaining bytes.
         remaining: usize,
     },
-    /// Arrays that would take far more memory than the frame has bytes.
+    /// The arrays would need far more memory than the size of the frame.
     #[error("the message declares too many elements for its size")]
     TooManyElements,
-    /// Null where the version has no null.
+    /// A field is null, but not nullable in this version.
     #[error("a field that must not be null is null")]
     Null,
     /// A string longer than 32,767 bytes.
@@ -52,27 +52,27 @@ pub enum DecodeFault {
     /// A malformed variable-length integer.
     #[error(transparent)]
     Varint(#[from] VarintError),
-    /// A tagged field whose content ends before its size does.
+    /// A tagged field's content is shorter than its declared size.
     #[error("tagged field {tag} is {left} bytes longer than its content")]
     TagSize {
         /// The field's tag.
         tag: u32,
-        /// How many bytes are too many.
+        /// The number of excess bytes.
         left: usize,
     },
     /// Bytes after the end of the message.
     #[error("{left} unexpected bytes after the end of the message")]
     Trailing {
-        /// How many.
+        /// The number of excess bytes.
         left: usize,
     },
     /// The message has no such version.
     #[error("only versions {} to {} exist", supported.start(), supported.end())]
     Version {
-        /// Those that exist.
+        /// The supported versions.
         supported: RangeInclusive<i16>,
     },
-    /// A record's frame is of an unknown kind.
+    /// A record has an unknown frame version.
     #[error("frame version {0} is unknown")]
     FrameVersion(u32),
 }
@@ -83,22 +83,22 @@ pub enum DecodeFault {
 pub struct EncodeError {
     /// The message's name.
     pub message: &'static str,
-    /// The version that was asked for.
+    /// The requested version.
     pub version: i16,
-    /// What cannot be written.
+    /// The cause of the failure.
     pub fault: EncodeFault,
 }
 
-/// What is wrong with a message. Fields are named `Struct.field`.
+/// The cause of an encoding error. Fields are named `Struct.field`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeFault {
-    /// A field that must not be lost has a value, and the version has no place for it.
+    /// A non-ignorable field is set, but does not exist in this version.
     #[error("{0} is set, but does not exist in this version")]
     NotInVersion(&'static str),
-    /// Null where the version has no null.
+    /// A field is null, but not nullable in this version.
     #[error("{0} is null, which this version does not allow")]
     Null(&'static str),
-    /// A length that its prefix cannot hold.
+    /// A length is too large for its prefix.
     #[error(
         "a field is too long for the Kafka protocol: its length is {0}, and a string can have at most \
          32767 bytes"
@@ -107,13 +107,13 @@ pub enum EncodeFault {
     /// Two tagged fields with the same tag.
     #[error("tag {0} occurs twice")]
     DuplicateTag(u32),
-    /// A file region where bytes are asked for.
+    /// The message contains a file region, so it cannot be encoded into one buffer.
     #[error("internal error: the message holds a file region, which cannot be encoded in memory")]
     Region,
     /// The message has no such version.
     #[error("only versions {} to {} exist", supported.start(), supported.end())]
     Version {
-        /// Those that exist.
+        /// The supported versions.
         supported: RangeInclusive<i16>,
     },
 }

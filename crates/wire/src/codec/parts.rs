@@ -22,7 +22,7 @@ impl Part {
         }
     }
 
-    /// Whether there is not a single byte.
+    /// Whether the size is zero.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -35,7 +35,6 @@ pub struct Parts {
     len: usize,
 }
 
-/// A message that is in memory.
 impl From<Bytes> for Parts {
     fn from(bytes: Bytes) -> Self {
         let len = bytes.len();
@@ -49,12 +48,12 @@ impl Parts {
         self.len
     }
 
-    /// Whether there is not a single byte.
+    /// Whether the size is zero.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// How many of the bytes are in memory.
+    /// The number of bytes in memory, excluding file regions.
     pub fn in_memory(&self) -> usize {
         self.parts.iter().map(|part| if let Part::Bytes(bytes) = part { bytes.len() } else { 0 }).sum()
     }
@@ -76,6 +75,7 @@ impl Parts {
         if parts.len() == 0 {
             return Some(first);
         }
+
         let mut joined = BytesMut::with_capacity(self.len);
         joined.extend_from_slice(&first);
         for part in parts {
@@ -84,6 +84,7 @@ impl Parts {
                 Part::Region(_) => return None,
             }
         }
+
         Some(joined.freeze())
     }
 

@@ -1,4 +1,4 @@
-//! Tagged fields: those of the schema, and those that a newer peer sent.
+//! Tagged fields, including unknown ones from a newer peer.
 
 use bytes::Bytes;
 
@@ -6,7 +6,8 @@ use super::encoder::Encoder;
 use super::error::EncodeFault;
 use super::parts::Parts;
 
-/// A tagged field that this version of the schema does not know. It is kept and written again.
+/// A tagged field that is not in this version of the schema. It is preserved when the message is encoded
+/// again.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RawTaggedField {
     /// Identifies the field within its struct.
@@ -22,12 +23,12 @@ pub struct Tags {
 }
 
 impl Tags {
-    /// No field yet.
+    /// Creates an empty collection.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a field with what `write` writes.
+    /// Adds a field whose content `write` produces.
     pub fn push(
         &mut self,
         tag: u32,
@@ -47,6 +48,7 @@ impl Encoder {
             self.unsigned_varint(0);
             return Ok(());
         }
+
         let mut fields = known.fields;
         for field in unknown {
             let mut content = Encoder::new();
@@ -54,6 +56,7 @@ impl Encoder {
             fields.push((field.tag, content.finish()));
         }
         fields.sort_by_key(|(tag, _)| *tag);
+
         self.unsigned_varint(prefix(fields.len())?);
         let mut previous = None;
         for (tag, content) in fields {
@@ -67,7 +70,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Writes a section of tagged fields none of which is the schema's.
+    /// Writes a section that contains only unknown tagged fields.
     pub fn unknown_tags(&mut self, unknown: &[RawTaggedField]) -> Result<(), EncodeFault> {
         self.tags(Tags::new(), unknown)
     }

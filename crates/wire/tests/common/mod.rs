@@ -1,4 +1,4 @@
-//! The committed goldens.
+//! Loads the committed golden files.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use ottla_wire::registry::Schema;
 
-/// A message as Kafka wrote it.
+/// A message encoded by Apache Kafka.
 pub struct Golden {
     pub schema: &'static Schema,
     pub versions: RangeInclusive<i16>,
@@ -20,7 +20,7 @@ impl fmt::Debug for Golden {
     }
 }
 
-/// All goldens of messages.
+/// All golden messages.
 pub fn goldens() -> impl Iterator<Item = Golden> {
     let files = [
         include_str!("../../golden/client.txt"),
@@ -39,6 +39,7 @@ fn golden(line: &'static str) -> Golden {
     let [name, versions, variant, hex] = fields[..] else { panic!("not a golden: {line}") };
     let (from, to) = versions.split_once('-').unwrap();
     let byte = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+
     Golden {
         schema: Schema::by_name(name).unwrap_or_else(|| panic!("no schema {name}")),
         versions: from.parse().unwrap()..=to.parse().unwrap(),

@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_those_of_java() {
+    fn hashes_match_the_java_client() {
         let hashes = ["21", "foobar", "abc"].map(|key| murmur2(key.as_bytes()).cast_signed());
         assert_eq!(hashes, [-973_932_308, -790_332_482, 479_470_107]);
     }

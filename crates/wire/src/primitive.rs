@@ -107,7 +107,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn integers_come_back(int in any::<i32>(), long in any::<i64>()) {
+        fn integers_round_trip(int in any::<i32>(), long in any::<i64>()) {
             let mut out = Vec::new();
             write_varint(&mut out, int);
             prop_assert_eq!(out.len(), varint_len(int));
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn extremes_and_malformed() {
+    fn round_trips_extreme_values_and_rejects_malformed_input() {
         for value in [0, -1, 1, 63, -64, 64, i64::MAX, i64::MIN] {
             let mut out = Vec::new();
             write_varlong(&mut out, value);

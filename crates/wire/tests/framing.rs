@@ -89,7 +89,7 @@ fn the_header_of_an_unknown_version_can_be_read() {
 }
 
 #[test]
-fn api_versions_is_answered_behind_the_oldest_header() {
+fn api_versions_response_uses_header_version_0() {
     let response = ApiVersionsResponse { error_code: 35, ..Default::default() };
     let frame = encode_response(&response, ApiKey::ApiVersions, 3, 5).unwrap().into_bytes().unwrap();
     let mut d = Decoder::new(frame);
@@ -146,7 +146,7 @@ fn unknown_tagged_fields_are_written_in_order_and_only_once() {
 }
 
 #[test]
-fn what_a_version_cannot_say_is_refused_by_name() {
+fn error_names_the_field_that_a_version_cannot_encode() {
     let request = MetadataRequest { topics: None, ..Default::default() };
     let error = encode_to_bytes(&request, 0).unwrap_err();
     assert_eq!(error.fault, EncodeFault::Null("MetadataRequest.topics"));

@@ -18,19 +18,19 @@ use ottla_wire::registry::SCHEMAS;
 use ottla_wire::{ApiKey, EncodeFault, ErrorCode};
 
 #[test]
-fn every_golden_is_read_and_written_again() {
+fn every_golden_message_round_trips() {
     for golden in goldens() {
         for version in golden.versions.clone() {
-            let again = golden.schema.recode(golden.bytes.clone(), version, version);
-            let again = again.unwrap_or_else(|error| panic!("{golden:?}: {error}"));
-            let again = again.unwrap_or_else(|error| panic!("{golden:?}: {error}"));
-            assert!(again == golden.bytes, "{golden:?} version {version} became {again:02x?}");
+            let recoded = golden.schema.recode(golden.bytes.clone(), version, version);
+            let recoded = recoded.unwrap_or_else(|error| panic!("{golden:?}: {error}"));
+            let recoded = recoded.unwrap_or_else(|error| panic!("{golden:?}: {error}"));
+            assert!(recoded == golden.bytes, "{golden:?} version {version} became {recoded:02x?}");
         }
     }
 }
 
 #[test]
-fn defaults_are_those_of_kafka() {
+fn defaults_match_kafka() {
     for golden in goldens().filter(|golden| golden.variant == "default") {
         for version in golden.versions.clone() {
             assert_eq!(
@@ -61,9 +61,9 @@ fn there_are_goldens_for_every_message_and_version() {
 /// A message that was read at one version can be written at every other, or the error names the field that
 /// the other version cannot express.
 #[test]
-fn messages_move_between_versions() {
+fn messages_convert_between_versions() {
     let mut written = 0;
-    let mut refused = 0;
+    let mut rejected = 0;
     for golden in goldens() {
         for version in golden.schema.versions.clone() {
             match golden.schema.recode(golden.bytes.clone(), *golden.versions.end(), version).unwrap() {
@@ -74,17 +74,17 @@ fn messages_move_between_versions() {
                 Err(error) => {
                     let lost = matches!(error.fault, EncodeFault::NotInVersion(_) | EncodeFault::Null(_));
                     assert!(lost, "{golden:?} at {version}: {error}");
-                    refused += 1;
+                    rejected += 1;
                 }
             }
         }
     }
 
-    assert!(written > 1000 && refused > 100, "{written} written, {refused} refused");
+    assert!(written > 1000 && rejected > 100, "{written} written, {rejected} rejected");
 }
 
 #[test]
-fn versions_outside_of_the_schema_are_refused() {
+fn rejects_versions_outside_the_schema() {
     for schema in SCHEMAS {
         for version in [schema.versions.start() - 1, schema.versions.end() + 1] {
             assert!(schema.decode(Bytes::new(), version).is_err());
@@ -94,7 +94,7 @@ fn versions_outside_of_the_schema_are_refused() {
 }
 
 #[test]
-fn error_codes_are_those_of_kafka() {
+fn error_codes_match_kafka() {
     let ours =
         ErrorCode::ALL.iter().map(|code| format!("{} {} {}", code.code(), code.name(), code.is_retriable()));
     assert_eq!(ours.collect::<Vec<_>>(), include_str!("../golden/errors.txt").lines().collect::<Vec<_>>());
@@ -107,7 +107,7 @@ fn error_codes_are_those_of_kafka() {
 }
 
 #[test]
-fn api_keys_are_those_of_kafka() {
+fn api_keys_match_kafka() {
     let ours = ApiKey::ALL.iter().map(|key| {
         let versions = key.min_version()..=key.latest_version();
         let headers = versions

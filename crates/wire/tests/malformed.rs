@@ -20,39 +20,39 @@ const MEMORY_PER_BYTE: u64 = 16;
 const MEMORY_BASE: u64 = 64 * 1024 + 4096;
 
 #[test]
-fn every_truncation_is_refused() {
+fn rejects_every_truncated_message() {
     for golden in goldens() {
         for len in 0..golden.bytes.len() {
-            let cut = golden.bytes.slice(..len);
-            let read = decode_measured(golden.schema, cut, *golden.versions.end());
-            assert!(!read, "{golden:?} was read from its first {len} bytes");
+            let truncated = golden.bytes.slice(..len);
+            let decoded = decode_measured(golden.schema, truncated, *golden.versions.end());
+            assert!(!decoded, "{golden:?} was read from its first {len} bytes");
         }
     }
 }
 
 #[test]
-fn mutations_do_no_harm() {
+fn mutated_messages_neither_panic_nor_exceed_the_memory_limit() {
     let mut random = Random(0x9e37_79b9_7f4a_7c15);
-    let mut read = 0;
+    let mut decoded = 0;
     for golden in goldens() {
         for _ in 0..20 {
             let mutated = mutate(&golden.bytes, &mut random);
             let version = *golden.versions.end();
             if decode_measured(golden.schema, mutated.clone(), version) {
                 assert!(golden.schema.settles(mutated.clone(), version), "{golden:?} as {mutated:02x?}");
-                read += 1;
+                decoded += 1;
             }
             drop(decode_frame(mutated.clone()));
             drop(split_prefix(mutated));
         }
     }
 
-    assert!(read > 1000, "too few of the mutations are still messages: {read}");
+    assert!(decoded > 1000, "too few of the mutations are still messages: {decoded}");
 }
 
 /// A repeated byte acts as every length, count and value.
 #[test]
-fn monotonous_bytes_do_no_harm() {
+fn repeated_bytes_neither_panic_nor_exceed_the_memory_limit() {
     for schema in SCHEMAS {
         for version in schema.versions.clone() {
             for byte in [0_u8, 1, 2, 3, 7, 0x40, 0x7f, 0x80, 0xff] {
@@ -73,7 +73,7 @@ fn monotonous_bytes_do_no_harm() {
 }
 
 #[test]
-fn many_tiny_structs_are_refused() {
+fn rejects_too_many_tiny_structs() {
     // 60,000 topics, each with an empty name, an error code and no tagged fields.
     let mut bytes = vec![0, 0, 0, 0, 0xe1, 0xd4, 0x03];
     (0..60_000).for_each(|_| bytes.extend([1, 0, 0, 0]));
@@ -88,24 +88,28 @@ fn many_tiny_structs_are_refused() {
 /// CVE-2026-111115 and CVE-2026-111108: two bytes on the wire become an object in memory, twenty million
 /// times.
 #[test]
-fn a_frame_of_40_megabytes_takes_no_memory_for_what_it_only_claims() {
+fn does_not_allocate_for_huge_declared_counts_in_a_40_mb_frame() {
     let claimed = [0x80, 0xda, 0xc4, 0x09];
     let filled = |head: &[u8]| [head, &claimed, &vec![0; 40_000_000]].concat();
     let tags_in_a_header = filled(&[0, 18, 0, 3, 0, 0, 0, 7, 0xff, 0xff]);
-    let refused = |frame: Vec<u8>, read: fn(Bytes) -> bool| {
+    let assert_rejected = |frame: Vec<u8>, decodes: fn(Bytes) -> bool| {
         let frame = Bytes::from(frame);
-        let used = allocation_counter::measure(|| assert!(!read(frame)));
+        let used = allocation_counter::measure(|| assert!(!decodes(frame)));
         assert!(used.bytes_max < 4096, "{used:?}");
     };
 
-    refused(tags_in_a_header, |frame| decode_request_header(frame).is_ok());
-    refused(filled(&[]), |frame| Schema::by_name("MetadataRequest").unwrap().decode(frame, 9).is_ok());
-    refused(filled(&[1, 1]), |frame| Schema::by_name("ApiVersionsRequest").unwrap().decode(frame, 3).is_ok());
+    assert_rejected(tags_in_a_header, |frame| decode_request_header(frame).is_ok());
+    assert_rejected(filled(&[]), |frame| {
+        Schema::by_name("MetadataRequest").unwrap().decode(frame, 9).is_ok()
+    });
+    assert_rejected(filled(&[1, 1]), |frame| {
+        Schema::by_name("ApiVersionsRequest").unwrap().decode(frame, 3).is_ok()
+    });
 }
 
 /// The array has fewer elements than there are bytes left, so only the memory budget rejects it.
 #[test]
-fn arrays_of_a_large_frame_take_no_more_than_their_share() {
+fn arrays_of_a_large_frame_stay_within_the_memory_budget() {
     let topics = 8_000_000;
     let names = [4, b'a', b'b', b'c', 0].repeat(topics);
     let frame = Bytes::from([&[0x81, 0xa4, 0xe8, 0x03][..], &names, &[0, 0, 0, 0]].concat());
@@ -117,13 +121,13 @@ fn arrays_of_a_large_frame_take_no_more_than_their_share() {
 
 /// Returns whether the bytes decode. Panics if the peak memory use exceeds the limit.
 fn decode_measured(schema: &'static Schema, bytes: Bytes, version: i16) -> bool {
-    let mut read = false;
+    let mut decoded = false;
     let len = u64::try_from(bytes.len()).unwrap();
-    let used = allocation_counter::measure(|| read = schema.decode(bytes, version).is_ok()).bytes_max;
+    let used = allocation_counter::measure(|| decoded = schema.decode(bytes, version).is_ok()).bytes_max;
 
     let allowed = MEMORY_BASE + MEMORY_PER_BYTE * len;
     assert!(used <= allowed, "{} version {version}: {used} bytes of memory for {len}", schema.name);
-    read
+    decoded
 }
 
 fn mutate(golden: &Bytes, random: &mut Random) -> Bytes {

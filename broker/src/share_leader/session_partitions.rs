@@ -48,12 +48,12 @@ impl ShareSessionPartitions {
         forgotten: &[TopicPartition],
         known: impl Fn(&TopicPartition) -> bool,
     ) -> usize {
-        for at in added.iter().filter(|key| !self.idle.contains_key(key)) {
-            self.active.entry(*at).or_default().is_fetched = true;
+        for key in added.iter().filter(|key| !self.idle.contains_key(key)) {
+            self.active.entry(*key).or_default().is_fetched = true;
         }
-        for at in forgotten {
-            self.activate(*at);
-            if let Some(slot) = self.active.get_mut(at) {
+        for key in forgotten {
+            self.activate(*key);
+            if let Some(slot) = self.active.get_mut(key) {
                 (slot.is_fetched, slot.told) = (false, None);
             }
         }
@@ -61,7 +61,7 @@ impl ShareSessionPartitions {
         self.active.retain(|_, slot| {
             slot.is_fetched || slot.hosted.as_ref().is_some_and(|hosted| hosted.is_held_by(member))
         });
-        self.active.iter().filter(|(at, slot)| slot.hosted.is_none() && !known(at)).count()
+        self.active.iter().filter(|(key, slot)| slot.hosted.is_none() && !known(key)).count()
     }
 
     /// Activates the partitions that have changed, and registers `waiter` for further changes.

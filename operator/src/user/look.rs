@@ -1,5 +1,5 @@
-//! The Secrets of users: looked at once in a while, compared with what the cluster has, and written once all
-//! brokers let the user in.
+//! Keeps users' Secrets in sync. They are checked periodically against the credentials in Kafka, and are
+//! written only after all brokers accept the user.
 
 use super::{
     credentials::{
@@ -29,13 +29,14 @@ use ottla_api::{
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// Users whose Secrets are read or written at the same time.
+/// Limit on the users whose Secrets are read or written concurrently.
 const AT_ONCE: usize = 8;
 
-/// Postpones the look at Secrets that the watch shows unchanged.
+/// Postpones the check of Secrets that are unchanged according to the watch.
 pub fn skip_unchanged(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     let signer = digest(pass.signer.as_ref());
     let now = clock::now();
+
     for work in works.iter_mut().filter(|it| it.is_due_for_a_look(pass.input.now)) {
         let namespace = work.user.namespace().unwrap_or_default();
         let is_at = |name: &str, version: &Option<String>| {
@@ -50,6 +51,7 @@ pub fn skip_unchanged(pass: &Pass<'_>, works: &mut [Work<'_>]) {
                 && is_at(&work.user.name_any(), own)
                 && password::source(work.user).is_none_or(|(name, _)| is_at(name, given))
         });
+
         if let Some(look) = work.known.look.as_mut().filter(|_| is_unchanged) {
             look.at = pass.input.now;
         }
@@ -74,8 +76,7 @@ fn renewal_time(work: &Work<'_>, now: Timestamp) -> Option<Timestamp> {
     Some(Some(later(not_after, -renewal)).filter(|at| *at > now).unwrap_or(not_after))
 }
 
-/// Looks at the Secrets that are due for it: which passwords the cluster is to get, and what Secrets are to
-/// hold.
+/// Checks the Secrets that are due, and plans the passwords to set in Kafka and the Secrets to write.
 pub async fn carry_out(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     let looks = stream::iter(works.iter_mut().filter(|it| it.goes_on()));
     looks.for_each_concurrent(AT_ONCE, |work| look(pass, work)).await;
@@ -87,12 +88,13 @@ async fn look(pass: &Pass<'_>, work: &mut Work<'_>) {
         let problem = work.known.look.as_ref().and_then(|it| it.problem.clone());
         return problem.into_iter().for_each(|it| work.note(it));
     }
+
     let secrets = match Secrets::read(work.user, pass.context.writer.client()).await {
         Ok(secrets) => secrets,
         Err(error) => return work.failed(error),
     };
 
-    // A Secret that goes with its namespace cannot be replaced, and the backup must keep its password.
+    // A Secret that is deleted with its namespace cannot be recreated, and the backup must keep its password.
     if secrets.own.is_none() && !work.stored.is_empty() {
         let namespace = work.user.namespace().unwrap_or_default();
         match finalizer::go_with_others(&namespace, pass.context).await {
@@ -118,7 +120,8 @@ async fn look(pass: &Pass<'_>, work: &mut Work<'_>) {
     };
     let is_known = work.known.look.as_ref().is_some_and(is_same);
     work.looked = Some(look);
-    // A certificate comes to its end though nobody changes it.
+
+    // A certificate can become due for renewal even if nothing has changed.
     if (!is_known || type_ == AuthenticationType::Tls)
         && let Err(problem) = compare(pass, work, type_, secrets).await
     {
@@ -126,12 +129,13 @@ async fn look(pass: &Pass<'_>, work: &mut Work<'_>) {
             work.looked.take().map(|look| SecretCheck { problem: Some(problem.clone()), ..look });
         work.note(problem);
     }
+
     if let (Some(renewal), Some(look)) = (renewal_time(work, now), &mut work.looked) {
         look.expires = look.expires.min(renewal);
     }
 }
 
-/// What the Secret is to hold, and whether the cluster is to get another password.
+/// Computes the desired Secret, and the credentials that must be updated in Kafka.
 async fn compare(
     pass: &Pass<'_>,
     work: &mut Work<'_>,
@@ -140,12 +144,13 @@ async fn compare(
 ) -> Result<(), Outcome> {
     password::refuse_foreign(work.user, &secrets)?;
     if secrets.own.is_none() && pass.client_listeners.is_changing {
-        // An application starts when its Secret appears, and ends if one broker refuses it.
+        // An application starts as soon as its Secret appears, and exits if any broker rejects it.
         return Err(Outcome::progressing(
             "ClusterNotReady",
             "waiting for the brokers to apply new security settings",
         ));
     }
+
     let data = match Mechanism::of(type_) {
         Some(_) => {
             let password = password(work, type_, &secrets)?;
@@ -163,6 +168,7 @@ async fn compare(
             secret::data(&work.username, &Proof::Certificate(&certified), &pass.client_listeners)
         }
     };
+
     let wanted = secret::secret(work.user, data);
     let is_new_spec = work.known.status.observed_generation != work.user.metadata.generation;
     if is_new_spec || !secrets.own.as_ref().is_some_and(|own| secret::is_as(own, &wanted)) {
@@ -175,16 +181,17 @@ fn password(work: &mut Work<'_>, type_: AuthenticationType, secrets: &Secrets) -
     let own = &work.known.status.made.passwords;
     let found = password::find(work.user, secrets, work.stored.keys().any(|it| !own.contains(it)));
     let found = found.map_err(|problem| {
-        // Who has a password goes on with it.
+        // A user that already has a password can keep using it.
         let has_password = work.stored.contains_key(&type_) && own.contains(&type_);
         let state = if has_password { State::ReadyDegraded } else { State::Degraded };
         Outcome { state, ..problem }
     });
+
     let generated = || work.known.unsaved_password.get_or_insert_with(password::fresh).clone();
     Ok(found?.map_or_else(generated, str::to_owned))
 }
 
-/// The certificate that there is, or a new one.
+/// Returns the existing certificate if it is still valid, and otherwise issues a new one.
 async fn certified(pass: &Pass<'_>, work: &mut Work<'_>, secrets: &Secrets) -> Result<Certified, Outcome> {
     let waiting = || {
         Outcome::progressing(
@@ -195,6 +202,7 @@ async fn certified(pass: &Pass<'_>, work: &mut Work<'_>, secrets: &Secrets) -> R
     let (Some(authority), Some(authentication)) = (&pass.signer, &work.user.spec.authentication) else {
         return Err(waiting());
     };
+
     let wanted = certificate::wanted(&work.user.common_name(), authentication);
     let now = clock::now();
     let current = revocation::current_certificate(work.user, secrets.own.as_ref());
@@ -206,11 +214,13 @@ async fn certified(pass: &Pass<'_>, work: &mut Work<'_>, secrets: &Secrets) -> R
         Ok(there) => return Ok(there),
         Err(why) => why,
     };
+
     tracing::info!(
         user = work.username, cluster = pass.input.key.name, reason = %why,
         "issuing a KafkaUser's certificate"
     );
     work.replaced_not_after = revocation::last_expiry(current.as_ref(), work.known);
+
     // Backdating must not move the certificate before the revocation of its name.
     let authority = authority.clone();
     let now = now.max(later(valid_from, BACKDATED));
@@ -219,7 +229,8 @@ async fn certified(pass: &Pass<'_>, work: &mut Work<'_>, secrets: &Secrets) -> R
     issued.map_err(|error| Outcome::degraded("CertificateFailed", error.to_string(), false))
 }
 
-/// What the cluster is to get where it has another password, or none. Hashing takes milliseconds of a CPU.
+/// Returns a new credential if the stored one is missing or does not match `password`. Hashing takes
+/// milliseconds of CPU time, so it runs on a blocking thread.
 async fn news(
     mechanism: Mechanism,
     stored: Option<UserScramCredentialRecord>,
@@ -232,13 +243,14 @@ async fn news(
     compared.await.ok().flatten()
 }
 
-/// Writes the Secrets of users that are let in.
+/// Writes the Secrets of the users whose changes were applied.
 pub async fn hand_out(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     let ready = stream::iter(works.iter_mut().filter(|it| it.goes_on()));
     let write = async |work: &mut Work<'_>| {
         if let Err(error) = write_secret(pass, work).await {
             return work.failed(error);
         }
+
         if let Some(mut look) = work.looked.take() {
             for (mechanism, salted) in &work.passwords {
                 look.salts.insert(mechanism.code(), salted.salt.clone().into());
@@ -255,6 +267,7 @@ async fn write_secret(pass: &Pass<'_>, work: &mut Work<'_>) -> Result<(), WriteE
     let is_usable = present
         .as_ref()
         .is_some_and(|it| secret::text(it, secret::PASSWORD) == secret::text(&wanted, secret::PASSWORD));
+
     let namespace = work.user.namespace().unwrap_or_default();
     match pass.context.writer.apply(&namespace, &[wanted], present.as_slice()).await {
         Ok(written) => {

@@ -58,9 +58,11 @@ impl Removed {
             self.0.clear();
             return Ok(());
         }
+
         let input = input.with_users(self.0.values().map(|(user, _)| Arc::clone(user)).collect());
         let revoked = revocation::record(&input, self.known(), &mut None, context).await;
         let recorded = finalizer::without_cluster(&input, &mut self.known(), context).await;
+
         self.0.retain(|_, (_, known)| known.is_held);
         revoked.and(recorded)
     }

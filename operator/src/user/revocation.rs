@@ -108,10 +108,12 @@ pub async fn record(
     {
         due.retain(|it| !is_deleted(it.0));
     }
+
     // Creating thousands of users must not delay a revocation.
     due.sort_by_key(|(_, known)| known.status.certificate_not_after.is_none());
     let checks: Vec<_> = due.iter().take(BATCH).map(|(user, known)| check(user, known, context)).collect();
     let findings: Vec<_> = stream::iter(checks).buffered(AT_ONCE).try_collect().await?;
+
     let mut issued = Vec::new();
     for ((user, known), finding) in due.iter_mut().zip(findings) {
         match finding {
@@ -120,12 +122,14 @@ pub async fn record(
             Finding::Issued(entry, current) => issued.push((*user, known, entry, current)),
         }
     }
+
     if !issued.is_empty() {
         *ca = None;
         let entries: Vec<_> = issued.iter().map(|(user, _, entry, it)| (*user, *entry, *it)).collect();
         revoke(input, &entries, context).await?;
         issued.into_iter().for_each(|(user, known, ..)| known.revocation_checked = Some(version(user)));
     }
+
     Ok(due.iter().any(|(user, known)| is_due(user, known)).then_some(SOON))
 }
 
@@ -197,12 +201,14 @@ async fn revoke(
         let new = issued.iter().filter(|(user, _, current)| !is_done(user, *current));
         new.map(|(user, entry, _)| (subject(user), *entry)).collect()
     };
+
     let has_cluster = input.cluster.as_ref().is_some_and(|it| it.metadata.deletion_timestamp.is_none());
     let rejected = match store(&input.key, entries, context).await {
         // The CA was deleted with the cluster.
         Err(PassError::NoClientsCa) if !has_cluster => return Ok(()),
         result => result?,
     };
+
     for (user, ..) in issued {
         let subject = subject(user);
         let cluster = &input.key.name;
@@ -223,6 +229,7 @@ pub async fn revoke_subjects(pass: &Pass<'_>, subjects: Vec<(String, i64)>) -> R
     if subjects.is_empty() {
         return Ok(());
     }
+
     let entries = |list: &RevocationList| {
         let entry = |(subject, expires): (String, i64)| {
             // A certificate that was issued after an earlier revocation starts at that one's time.
@@ -292,6 +299,7 @@ pub async fn record_replaced(pass: &Pass<'_>, works: &mut [Work<'_>]) {
         Some((subject(work.user), Revocation { issued_before: 0, expires }))
     };
     let entries: Vec<_> = works.iter().filter_map(entry).collect();
+
     if !entries.is_empty()
         && let Err(error) = store(&pass.input.key, |_| entries, pass.context).await
     {
@@ -312,14 +320,17 @@ async fn store(
     let api = Api::<Secret>::namespaced(context.writer.client().clone(), &cluster.namespace);
     let ca = api.get_opt(&name).await?.filter(|it| it.labels().get(names::CLUSTER) == Some(&cluster.name));
     let ca = ca.ok_or(PassError::NoClientsCa)?;
+
     let mut list = revocation::read(Some(&ca));
     let entries = entries(&list);
     revocation::prune(&mut list, CertificateAuthority::read(&ca).as_ref(), clock::now());
     let rejected = revocation::extend(&mut list, entries);
+
     let mut written = Ok(());
     if let Some(patch) = revocation::patch(&ca, &list) {
         written = context.writer.amend::<Secret>(&cluster.namespace, &name, &patch).await.map(drop);
     }
+
     // The cluster's reconciliation copies the list to the nodes. A write can succeed without a response.
     context.metadata.call(cluster);
     Ok(written.map(|()| rejected)?)

@@ -27,13 +27,12 @@ use std::{
     },
 };
 
-/// Statuses on their way to the API server at a time.
 const AT_ONCE: usize = 8;
-/// Users that one pass has events about. Of many at once each has its own condition, and no event.
+/// Limit on the events that one batch publishes. Further users get only their condition.
 const EVENTS: usize = 10;
 
-/// Notes in resources what is about to be made for them. Whatever happens then, nobody takes it for somebody
-/// else's.
+/// Adds the finalizer, and records in `status.made` the entries that are about to be created. If the
+/// reconciliation is then interrupted, they are not mistaken for unmanaged entries.
 pub async fn announce(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     let begins = |it: &&mut Work<'_>| {
         // A resource that finds everything in place needs the finalizer too.
@@ -42,6 +41,7 @@ pub async fn announce(pass: &Pass<'_>, works: &mut [Work<'_>]) {
             && it.action == UserAction::Settle
             && (it.changes_kafka() || it.secret.is_some() || adopts)
     };
+
     let announce = async |work: &mut Work<'_>| {
         if let Err(error) = announce_one(pass.context, work).await {
             work.failed(error);
@@ -52,6 +52,7 @@ pub async fn announce(pass: &Pass<'_>, works: &mut [Work<'_>]) {
 
 async fn announce_one(context: &Context, work: &mut Work<'_>) -> Result<(), PassError> {
     finalizer::hold(work.user, work.known, context).await?;
+
     let made = work.made_meanwhile();
     if work.changes_kafka() && work.known.status.made != made {
         let username = Some(work.username.clone());
@@ -65,7 +66,7 @@ async fn announce_one(context: &Context, work: &mut Work<'_>) -> Result<(), Pass
     Ok(())
 }
 
-/// Tells users what came of them.
+/// Writes each task's outcome to its user's status.
 pub async fn tell(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     let events = AtomicUsize::new(0);
     let tell = async |work: &mut Work<'_>| {
@@ -74,6 +75,7 @@ pub async fn tell(pass: &Pass<'_>, works: &mut [Work<'_>]) {
             if work.problem.is_none() { Some(work.user.name_any()) } else { had }
         });
         let outcome = outcome(work, pass);
+
         let is_new = work.not_after.map(|it| it.to_string()) != work.known.status.certificate_not_after;
         if let Some(note) = shortened(work, pass).filter(|_| is_new && work.not_after.is_some())
             && events.fetch_add(1, Ordering::Relaxed) < EVENTS
@@ -81,6 +83,7 @@ pub async fn tell(pass: &Pass<'_>, works: &mut [Work<'_>]) {
             let user = work.user.object_ref(&());
             report::event(pass.context, &user, EventType::Warning, "CertificateShortened", note).await;
         }
+
         let mut status = work.status(&outcome, secret, clock::now());
         if let Some(time) = revocation::time_for_status(pass, work) {
             status.certificates_revoked_before = Some(time);
@@ -89,6 +92,7 @@ pub async fn tell(pass: &Pass<'_>, works: &mut [Work<'_>]) {
             work.failed(error);
         }
     };
+
     let told = works.iter_mut().filter(|it| it.failure.is_none() && it.action == UserAction::Settle);
     stream::iter(told).for_each_concurrent(AT_ONCE, tell).await;
 }
@@ -111,6 +115,7 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
                 state: conditions::State::ReadyProgressing,
             });
         }
+
         let type_ =
             serde_json::to_value(Some(type_).filter(|it| pass.client_listeners.of(*it).is_none())?).ok()?;
         let asks_for = type_.as_str()?.trim_end_matches("-external");
@@ -120,6 +125,7 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
         );
         Some(Outcome::degraded("NoListener", message, true))
     };
+
     let ready = || {
         let mut message = "the user is as specified".to_owned();
         let others = work.plan.others.len();
@@ -128,6 +134,7 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
                 "; {others} ACL(s) that this KafkaUser does not manage also apply, see status.otherAcls"
             );
         }
+
         let is_open = pass.input.cluster.as_ref().is_some_and(|it| it.spec.authorization.is_none());
         if is_open && !work.plan.made.acls.is_empty() {
             message +=
@@ -138,10 +145,11 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
         }
         Outcome::ready(message)
     };
+
     wrong.cloned().or_else(|| outdated::outcome(work)).or_else(without_door).unwrap_or_else(ready)
 }
 
-/// Explains a certificate that expires with the clients CA, and so earlier than its spec asks.
+/// Explains a certificate that expires with the clients CA, and so earlier than its spec requests.
 fn shortened(work: &Work<'_>, pass: &Pass<'_>) -> Option<String> {
     work.proof().filter(|it| *it == AuthenticationType::Tls)?;
     let recorded = || work.known.status.certificate_not_after.as_ref()?.parse().ok();
@@ -153,10 +161,10 @@ fn shortened(work: &Work<'_>, pass: &Pass<'_>) -> Option<String> {
     })
 }
 
-/// Tells those that are concerned the same.
+/// Reports the same outcome on all users that match `is_affected`.
 ///
 /// # Errors
-/// The API server does not take it.
+/// The API server does not accept a status.
 pub async fn tell_all(
     input: &Input,
     outcome: &Outcome,
@@ -169,6 +177,7 @@ pub async fn tell_all(
     let concerned =
         staying.filter_map(|user| Some((user, known.remove(&user.qualified_name()).filter(|it| whom(it))?)));
     let concerned: Vec<_> = concerned.collect();
+
     let tell = async |(user, known): (&Arc<KafkaUser>, &mut Known)| {
         let status = about_the_rest(user, known, outcome);
         say(context, user, known, status, outcome, &events).await
@@ -177,10 +186,10 @@ pub async fn tell_all(
     told.into_iter().try_for_each(|it| it.map_err(PassError::from))
 }
 
-/// Tells the users that are being deleted what their deletion waits for.
+/// Reports on terminating users why their deletion is blocked.
 ///
 /// # Errors
-/// The API server did not take a status.
+/// The API server does not accept a status.
 pub async fn tell_deleted(
     input: &Input,
     waiting: &Outcome,
@@ -193,6 +202,7 @@ pub async fn tell_deleted(
         waiting.message
     );
     let outcome = Outcome { message, ..waiting.clone() };
+
     let events = AtomicUsize::new(0);
     for user in input.users.iter().filter(|it| it.metadata.deletion_timestamp.is_some()) {
         if let Some(known) = known.remove(&user.qualified_name()).filter(|it| it.is_held && !it.is_removed) {
@@ -203,7 +213,7 @@ pub async fn tell_deleted(
     Ok(())
 }
 
-/// Reports why a tenant's user has no access, and drops what its status says about the user in Kafka.
+/// Reports why a tenant's user has no access, and clears the status fields that describe the user in Kafka.
 ///
 /// # Errors
 /// The API server does not accept the status.
@@ -244,11 +254,12 @@ pub async fn report_waiting(
     if has_result && outcome.state != conditions::State::Degraded {
         return Ok(());
     }
+
     let status = about_the_rest(user, known, outcome);
     Ok(say(context, user, known, status, outcome, events).await?)
 }
 
-/// The status with another outcome, and all else as it is.
+/// The current status with the conditions of `outcome`.
 fn about_the_rest(user: &KafkaUser, known: &Known, outcome: &Outcome) -> KafkaUserStatus {
     let generation = user.metadata.generation;
     KafkaUserStatus {
@@ -258,7 +269,7 @@ fn about_the_rest(user: &KafkaUser, known: &Known, outcome: &Outcome) -> KafkaUs
     }
 }
 
-/// Writes a status that says something new, and tells of it where the reason is another one.
+/// Writes the status if it has changed, and publishes an event if the reason has changed.
 async fn say(
     context: &Context,
     user: &KafkaUser,
@@ -271,8 +282,10 @@ async fn say(
     if known.status == status {
         return Ok(());
     }
+
     let before = known.status.conditions.clone();
     write(context, user, known, status).await?;
+
     let is_news = conditions::of(ConditionType::Ready, &before).is_none_or(|it| it.reason != outcome.reason);
     if is_news && events.fetch_add(1, Ordering::Relaxed) < EVENTS {
         context.tell(&user.object_ref(&()), &before, outcome).await;
@@ -292,10 +305,10 @@ async fn write(
     Ok(())
 }
 
-/// Tells resources whose user is another's.
+/// Reports a conflict on the resources whose username is owned by another resource.
 ///
 /// # Errors
-/// The API server does not take it.
+/// The API server does not accept a status.
 pub async fn tell_conflicts(
     pass: &Pass<'_>,
     rejected: &[(&KafkaUser, Outcome)],

@@ -52,6 +52,7 @@ pub async fn write(
     if owners.is_empty() || status.made.is_empty() || Bug::DeletedUserForgotten.is_injected() {
         return Ok(());
     }
+
     let username = status.username.clone().unwrap_or_else(|| user.username());
     let labels =
         [(DELETED_USER_OF, &*user.spec.cluster), ("app.kubernetes.io/managed-by", names::FIELD_MANAGER)];
@@ -66,6 +67,7 @@ pub async fn write(
         data: Some([(STATUS.into(), json!({"username": username, "made": status.made}).to_string())].into()),
         ..ConfigMap::default()
     };
+
     context.writer.apply(&user.namespace().unwrap_or_default(), &[map], &[]).await?;
     Ok(())
 }
@@ -134,6 +136,7 @@ pub async fn revoke(
     let distinct = tombstones.iter().filter(|it| usernames.insert(it.username()));
     let batch: Vec<_> = distinct.take(BATCH).cloned().collect();
     let (revoked, failure) = remove_from_kafka(pass, &batch, present).await;
+
     let cluster = &pass.input.key;
     for user in revoked {
         let name = user.name_any();
@@ -146,5 +149,6 @@ pub async fn revoke(
             "revoked the access of a deleted KafkaUser"
         );
     }
+
     failure.map_or(Ok(()), Err)
 }

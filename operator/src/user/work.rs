@@ -1,4 +1,4 @@
-//! One user in a pass: what is known of it, what is to be done, and what came of that.
+//! The reconciliation of one user: its cached state, the planned changes, and their results.
 
 use super::{
     acl::{self, Entries},
@@ -25,23 +25,23 @@ use std::{
     time::Duration,
 };
 
-/// On every `KafkaUser` that may have made something in its cluster.
+/// The finalizer of every `KafkaUser` that may have created something in its cluster.
 pub const FINALIZER: &str = "ottla.dev/user";
-/// What was refused is not tried again before this time, unless it changes.
+/// Delay before retrying rejected changes. Different changes are not delayed.
 pub const REFUSED_FOR: Duration = Duration::from_secs(8);
-/// Secrets that were right are checked again after this time: against the watch, or else by reading them.
+/// Interval at which valid Secrets are checked again, against the watch or else by reading them.
 const LOOKED_FOR: Duration = Duration::from_secs(50);
 
-/// What one pass leaves to the next.
+/// Per-user state that is kept between reconciliations.
 #[derive(Default)]
 pub struct Known {
-    /// Uid of the resource.
+    /// UID of the resource.
     pub uid: Option<String>,
-    /// As it was written last, or read first. The watch shows it some time later.
+    /// The status as last written, or as first read. It can be newer than the watch's copy.
     pub status: KafkaUserStatus,
-    /// The finalizer is there.
+    /// Whether the resource has the finalizer.
     pub is_held: bool,
-    /// The resource version from which `is_held` was last read.
+    /// The resource version from which `has_finalizer` was last read.
     version: Option<String>,
     /// The resource no longer exists: it was deleted while it lacked the finalizer.
     pub is_removed: bool,
@@ -49,9 +49,9 @@ pub struct Known {
     pub is_reported: bool,
     /// A generated password that is not in the Secret yet. Retries use it again.
     pub unsaved_password: Option<String>,
-    /// The last look at its Secrets.
+    /// The last check of its Secrets.
     pub look: Option<SecretCheck>,
-    /// Changes that the cluster has refused.
+    /// Changes that the cluster has rejected.
     pub refused: Option<Refused>,
     /// The generation, and whether it was being deleted, for which no certificate is left to revoke.
     pub revocation_checked: Option<(Option<i64>, bool)>,
@@ -93,7 +93,7 @@ pub struct SecretCheck {
     pub problem: Option<Outcome>,
 }
 
-/// Changes that the cluster has refused, when, and what is told of it.
+/// Changes that the cluster rejected, with the outcome to report and the time of the attempt.
 pub struct Refused {
     generation: Option<i64>,
     changes: Changes,
@@ -112,7 +112,7 @@ pub enum UserAction {
     Forget,
 }
 
-/// One user.
+/// The state of one user during a reconciliation.
 pub struct Work<'a> {
     /// The resource.
     pub user: &'a Arc<KafkaUser>,
@@ -120,36 +120,36 @@ pub struct Work<'a> {
     pub username: String,
     /// The action to take.
     pub action: UserAction,
-    /// From earlier passes.
+    /// State from earlier reconciliations.
     pub known: &'a mut Known,
-    /// What is to be changed in Kafka.
+    /// The planned changes in Kafka.
     pub plan: Plan,
     /// Set if the resource is older than the restored backup: its allow ACLs that the backup lacks.
     pub withheld_acls: Option<Entries>,
-    /// What the cluster has of its password.
+    /// The user's current SCRAM credentials in Kafka.
     pub stored: BTreeMap<AuthenticationType, UserScramCredentialRecord>,
-    /// All else that the contents of its Secret depend on.
+    /// Digest of the other inputs that its Secret depends on.
     pub compared_with: u64,
-    /// A look at its Secrets; it counts once all that follows from it is done.
+    /// This reconciliation's check of the Secrets. It is cached only after all resulting writes are done.
     pub looked: Option<SecretCheck>,
     /// The credentials to store in the cluster.
     pub passwords: Vec<(Mechanism, Salted)>,
-    /// When the certificate ends, where that was looked at.
+    /// The certificate's expiry time, if it was checked in this reconciliation.
     pub not_after: Option<Timestamp>,
     /// When the certificate that a new one replaces expires.
     pub replaced_not_after: Option<Timestamp>,
-    /// To be written.
+    /// The Secret to write, and the existing Secret, if any.
     pub secret: Option<(Secret, Option<Secret>)>,
-    /// What stands in the way.
+    /// A problem that blocks further changes to the user.
     pub problem: Option<Outcome>,
-    /// What keeps some of it from having an effect.
+    /// A problem that leaves the user usable, but with part of its spec not in effect.
     pub flaw: Option<Outcome>,
-    /// Something did not answer.
+    /// A failed request to Kafka or the API server.
     pub failure: Option<PassError>,
 }
 
 impl Known {
-    /// What is known of a resource that was never looked at.
+    /// The initial state of a resource that has not been reconciled yet.
     pub fn of(user: &KafkaUser) -> Self {
         Self {
             uid: user.uid(),
@@ -160,7 +160,7 @@ impl Known {
         }
     }
 
-    /// What is known of a resource that was deleted while it lacked the finalizer.
+    /// The state of a resource that was deleted while it lacked the finalizer.
     pub fn of_removed(user: &KafkaUser) -> Self {
         Self { is_held: true, is_removed: true, ..Self::of(user) }
     }
@@ -179,6 +179,7 @@ impl Known {
     fn apply_tenancy(&mut self, wanted: &mut Wanted, mut held: Wanted) {
         held.acls.retain(|it| it.permission != acl::DENY);
         held.quotas.clear();
+
         let before = &self.status.made;
         let held = held.made();
         let is_recorded = held.acls.iter().all(|it| before.acls.contains(it))
@@ -186,6 +187,7 @@ impl Known {
         if !is_recorded {
             self.status.made = either(before, &held);
         }
+
         if let Some(restriction) = &self.restriction {
             (wanted.acls, wanted.quotas) = (restriction.acls.clone(), restriction.quotas.clone());
         }
@@ -212,7 +214,7 @@ pub fn has_credentials(status: &KafkaUserStatus) -> bool {
 }
 
 impl<'a> Work<'a> {
-    /// Compares the resource with what its cluster has.
+    /// Plans the changes by comparing the resource with the cluster's metadata.
     pub fn new(
         user: &'a Arc<KafkaUser>,
         known: &'a mut Known,
@@ -227,6 +229,7 @@ impl<'a> Work<'a> {
             Some(before) if *before != username => UserAction::Rename,
             _ => UserAction::Settle,
         };
+
         let mut wanted = if action == UserAction::Settle { Wanted::of(user) } else { Wanted::default() };
         let username = if action == UserAction::Settle { username } else { before.unwrap_or(username) };
         add_credentials(&mut wanted.passwords, &client_listeners.credentials);
@@ -237,10 +240,12 @@ impl<'a> Work<'a> {
         if action == UserAction::Settle && user.is_of_tenant() {
             known.apply_tenancy(&mut wanted, present.held(&username));
         }
+
         let withheld_acls = match action {
             UserAction::Settle => outdated::withhold_acls(user, &mut wanted, present),
             UserAction::Rename | UserAction::Forget => None,
         };
+
         let flaw = known.restriction.as_ref().map(|it| it.outcome.clone());
         let plan = plan(&username, &wanted, &known.status.made, present);
         let stored = wanted
@@ -250,6 +255,7 @@ impl<'a> Work<'a> {
             .collect();
         let mut digest = DefaultHasher::new();
         (user.metadata.generation, client_listeners, withheld_acls.is_some()).hash(&mut digest);
+
         let mut work = Self {
             user,
             username,
@@ -272,7 +278,7 @@ impl<'a> Work<'a> {
         work
     }
 
-    /// Does not ask again for what was refused a moment ago.
+    /// Drops the planned changes if they were rejected recently, and reports that rejection again.
     fn recall(&mut self, now: Duration) {
         let is_same = |it: &&Refused| {
             it.generation == self.user.metadata.generation
@@ -286,13 +292,13 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// The type of its proof, if it has one that the operator makes.
+    /// The authentication type, if the operator must provide a credential for it.
     pub fn proof(&self) -> Option<AuthenticationType> {
         let type_ = self.user.spec.authentication.as_ref()?.type_;
         (type_ != AuthenticationType::TlsExternal && self.action == UserAction::Settle).then_some(type_)
     }
 
-    /// When its Secrets are to be looked at; never where it has none.
+    /// The time until the next check of the user's Secrets. `None` if it needs no Secret.
     pub fn next_look(&self, now: Duration) -> Option<Duration> {
         self.proof()?;
         let recent = self.known.look.as_ref().filter(|look| self.is_same_as(look));
@@ -300,12 +306,12 @@ impl<'a> Work<'a> {
         Some(recent.map_or(Duration::ZERO, |look| (look.at + lasts(look)).saturating_sub(now)))
     }
 
-    /// Whether they are to be looked at now.
+    /// Whether the user's Secrets must be checked now.
     pub fn is_due_for_a_look(&self, now: Duration) -> bool {
         self.next_look(now) == Some(Duration::ZERO)
     }
 
-    /// Whether nothing but the Secrets themselves can have changed since.
+    /// Whether all inputs other than the Secrets themselves are unchanged since `check`.
     pub fn is_same_as(&self, look: &SecretCheck) -> bool {
         look.with == self.compared_with && look.salts == self.salts()
     }
@@ -315,22 +321,22 @@ impl<'a> Work<'a> {
         self.stored.values().map(|it| (it.mechanism, it.salt.clone())).collect()
     }
 
-    /// Whether nothing stands in the way yet.
+    /// Whether the task can continue, because it has had no blocking problem or failure.
     pub fn goes_on(&self) -> bool {
         self.problem.is_none() && self.failure.is_none()
     }
 
-    /// Whether something is to be changed in Kafka.
+    /// Whether any change in Kafka is planned.
     pub fn changes_kafka(&self) -> bool {
         !self.plan.changes.is_empty() || !self.passwords.is_empty()
     }
 
-    /// What the resource has made while changes are under way, whatever becomes of them.
+    /// The value of `status.made` while changes are in progress. It covers both the old and the new entries.
     pub fn made_meanwhile(&self) -> Made {
         either(&self.known.status.made, &self.plan.made)
     }
 
-    /// The cluster has refused something.
+    /// Records that the cluster rejected the planned changes.
     pub fn refused(&mut self, outcome: Outcome, now: Duration) {
         let changes = self.plan.changes.clone();
         let generation = self.user.metadata.generation;
@@ -338,7 +344,7 @@ impl<'a> Work<'a> {
         self.note(outcome);
     }
 
-    /// What serves all the same is a flaw and no more.
+    /// Records a problem. It is only a warning if the user stays ready.
     pub fn note(&mut self, outcome: Outcome) {
         match outcome.state {
             State::ReadyDegraded => self.flaw = Some(outcome),
@@ -346,12 +352,12 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Something did not answer.
+    /// Records a failed request. Only the first failure is kept.
     pub fn failed(&mut self, error: impl Into<PassError>) {
         self.failure.get_or_insert(error.into());
     }
 
-    /// What the cluster's answer to a change of `field` means.
+    /// Records Kafka's response to a change of the spec field `field`.
     pub fn take(&mut self, field: &str, answer: Result<(), KafkaError>, now: Duration) {
         match answer {
             Ok(()) => {}
@@ -362,11 +368,12 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// What is to be told once all is done.
+    /// The status to write at the end of the reconciliation.
     pub fn status(&self, outcome: &Outcome, secret: Option<String>, at: Timestamp) -> KafkaUserStatus {
         let is_done = self.goes_on() && self.flaw.is_none();
         let previous = &self.known.status;
         let not_after = self.not_after.map(|it| it.to_string()).or(previous.certificate_not_after.clone());
+
         KafkaUserStatus {
             observed_generation: self.user.metadata.generation,
             conditions: outcome.conditions(&previous.conditions, self.user.metadata.generation, at),
@@ -380,7 +387,7 @@ impl<'a> Work<'a> {
     }
 }
 
-/// A refusal that the same request would meet again, as a condition; none where it is worth trying on.
+/// Converts a permanent rejection into a `Degraded` outcome. Returns `None` for a retriable error.
 fn judge(field: &str, error: &KafkaError) -> Option<Outcome> {
     use ottla_wire::ErrorCode as E;
     let KafkaError::Broker { code, message } = error else { return None };
@@ -391,5 +398,6 @@ fn judge(field: &str, error: &KafkaError) -> Option<Outcome> {
         );
         return Some(Outcome::degraded("AuthorizationDisabled", message, true));
     }
+
     error.is_final().then(|| Outcome::degraded("Refused", format!("{field}: {message}"), false))
 }

@@ -1,8 +1,8 @@
-//! What to do about one user in Kafka: a function of the resource, of what it has made and of what the
-//! cluster has.
+//! Plans the changes to one user in Kafka, as a pure function of the spec, the status and the cluster's
+//! metadata.
 //!
-//! Kafka does not say whose an entry is. What a resource has made is in its status; only that is taken away.
-//! What is there already and just as asked for counts as made.
+//! Kafka does not record who created an ACL, password or quota. `status.made` lists the ones that a resource
+//! manages, and only those are ever deleted. An existing entry that matches the spec is adopted.
 
 use super::{
     acl::{self, Entries},
@@ -24,43 +24,43 @@ pub const CONSUMER_BYTE_RATE: &str = "consumer_byte_rate";
 const REQUEST_PERCENTAGE: &str = "request_percentage";
 const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
 
-/// What a cluster has of its users.
+/// A view of the users' ACLs, credentials and quotas in the cluster's metadata.
 pub struct Present<'a> {
     image: &'a MetadataImage,
     acls: BTreeMap<&'a str, Entries>,
 }
 
-/// What a resource asks for.
+/// The ACLs, credential types and quotas of one user, either desired or actual.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Wanted {
-    /// Entries.
+    /// The user's ACLs.
     pub acls: Entries,
     /// The SCRAM credentials of the password.
     pub passwords: Vec<AuthenticationType>,
-    /// Quotas under Kafka's keys.
+    /// Quota values by Kafka quota name.
     pub quotas: BTreeMap<&'static str, f64>,
 }
 
 /// Changes to one user.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Changes {
-    /// Entries to add.
+    /// ACLs to create.
     pub create: Entries,
-    /// Entries to take away.
+    /// ACLs to delete.
     pub delete: Entries,
-    /// Quotas that differ.
+    /// Quotas to set or remove.
     pub quotas: Vec<QuotaChange>,
-    /// Passwords to take away.
+    /// SCRAM credentials to delete.
     pub remove_passwords: Vec<AuthenticationType>,
 }
 
 impl Changes {
-    /// There is none.
+    /// Whether there is nothing to change.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether the others have all of them.
+    /// Whether `others` includes all of these changes.
     pub fn are_among(&self, others: &Self) -> bool {
         self.create.is_subset(&others.create)
             && self.delete.is_subset(&others.delete)
@@ -69,18 +69,18 @@ impl Changes {
     }
 }
 
-/// What to do about one user.
+/// The plan for one user.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
-    /// What leads to what is wanted.
+    /// The changes that make the user match its spec.
     pub changes: Changes,
-    /// What the resource has made then.
+    /// The value of `status.made` once the changes are applied.
     pub made: Made,
-    /// Entries that somebody else has made.
+    /// The user's ACLs that this resource does not manage.
     pub others: Entries,
 }
 
-/// `User:ada`, as entries have it.
+/// The ACL principal of a user, such as `User:ada`.
 pub fn principal(username: &str) -> String {
     format!("User:{username}")
 }
@@ -91,17 +91,17 @@ pub fn plain_name(username: &str) -> &str {
 }
 
 impl<'a> Present<'a> {
-    /// What `image` has.
+    /// Indexes the ACLs of `image` by principal.
     pub fn new(image: &'a MetadataImage) -> Self {
         Self { image, acls: acl::by_principal(&image.security.acls) }
     }
 
-    /// What is kept of a user's password.
+    /// The user's stored SCRAM credential of this type.
     pub fn password(&self, username: &str, type_: AuthenticationType) -> Option<&UserScramCredentialRecord> {
         self.image.security.scram.get(&(Mechanism::of(type_)?.code(), username.into()))
     }
 
-    /// Everything that a user has, no matter who created it.
+    /// The user's current ACLs, credentials and quotas, including unmanaged ones.
     pub fn held(&self, username: &str) -> Wanted {
         let passwords = [AuthenticationType::ScramSha512, AuthenticationType::ScramSha256];
         let quotas = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE];
@@ -112,7 +112,7 @@ impl<'a> Present<'a> {
         }
     }
 
-    /// Whether a user has this very ACL.
+    /// Whether a user has exactly this ACL.
     pub fn has_acl(&self, username: &str, entry: &AclEntry) -> bool {
         self.acls.get(principal(username).as_str()).is_some_and(|it| it.contains(entry))
     }
@@ -148,7 +148,7 @@ fn allows_any(acls: &Entries) -> bool {
 }
 
 impl Wanted {
-    /// What the resource says.
+    /// The desired state from the resource's spec.
     pub fn of(user: &KafkaUser) -> Self {
         let type_ = user.spec.authentication.as_ref().map(|it| it.type_);
         Self {
@@ -158,7 +158,7 @@ impl Wanted {
         }
     }
 
-    /// As a status records it.
+    /// Converts to the form used in `status.made`.
     pub fn made(&self) -> Made {
         Made {
             acls: self.acls.iter().map(acl::text).collect(),
@@ -179,19 +179,22 @@ fn quotas(quotas: &Quotas) -> BTreeMap<&'static str, f64> {
     all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }
 
-/// Compares what is `wanted` of a user with what is there. `made` is what the resource has made until now.
+/// Compares the desired and actual state of a user. `managed` is the resource's current `status.made`.
 pub fn plan(username: &str, wanted: &Wanted, made: &Made, present: &Present<'_>) -> Plan {
     let none = Entries::new();
     let there = present.acls.get(principal(username).as_str()).unwrap_or(&none);
     let own: Entries = made.acls.iter().filter_map(|text| acl::parse(text)).collect();
+
     let differs = |(key, value): &(&&'static str, &f64)| present.quota(username, key) != Some(**value);
     let set = wanted.quotas.iter().filter(differs).map(|(key, value)| ((*key).to_owned(), Some(*value)));
     let is_left =
         |key: &&String| !wanted.quotas.contains_key(key.as_str()) && present.quota(username, key).is_some();
     let unset = made.quotas.iter().filter(is_left).map(|key| (key.clone(), None));
+
     let is_unwanted = |it: &&AuthenticationType| {
         !wanted.passwords.contains(it) && present.password(username, **it).is_some()
     };
+
     Plan {
         changes: Changes {
             create: wanted.acls.difference(there).cloned().collect(),
@@ -220,7 +223,7 @@ fn union<T: Clone + Ord>(left: &[T], right: &[T]) -> Vec<T> {
     both.into_iter().collect()
 }
 
-/// Both together: what may have been made once changes are under way.
+/// The union of both. While changes are in progress, any of these entries may exist.
 pub fn either(before: &Made, after: &Made) -> Made {
     Made {
         acls: union(&before.acls, &after.acls),

@@ -7,7 +7,7 @@ use ottla_wire::{
 };
 use serde_json::json;
 
-/// What a cluster has after a few changes.
+/// Builds cluster metadata record by record.
 #[derive(Default)]
 struct World {
     image: MetadataImage,
@@ -108,6 +108,7 @@ fn only_what_the_resource_has_made_is_taken_away() {
         quotas: vec!["producer_byte_rate".to_owned(), "request_percentage".to_owned()],
         ..Made::default()
     };
+
     let less = world.plan("ada", &Wanted { quotas: BTreeMap::new(), ..reader() }, &made);
     assert_eq!(texts(&less.changes.delete), [WRITE]);
     assert_eq!(texts(&less.others), [BY_HAND]);
@@ -121,6 +122,7 @@ fn only_what_the_resource_has_made_is_taken_away() {
 fn what_is_there_and_asked_for_counts_as_made() {
     let mut world = World::default();
     world.add("ada", READ);
+
     let plan = world.plan("ada", &reader(), &Made::default());
     assert!(plan.changes.create.is_empty() && plan.others.is_empty());
     assert_eq!(plan.made.acls, [READ]);
@@ -131,8 +133,10 @@ fn a_password_goes_when_another_mechanism_is_asked_for() {
     use AuthenticationType::{ScramSha256, ScramSha512};
     let mut world = World::default();
     world.set_password("ada", 1);
+
     let by_hand = world.plan("ada", &reader(), &Made::default());
     assert_eq!(by_hand.changes.remove_passwords, [], "somebody else's");
+
     let made = Made { passwords: vec![ScramSha256, ScramSha512], ..Made::default() };
     assert_eq!(world.plan("ada", &reader(), &made).changes.remove_passwords, [ScramSha256]);
     assert_eq!(world.plan("ada", &Wanted::default(), &made).changes.remove_passwords, [ScramSha256]);

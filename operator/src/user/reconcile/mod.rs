@@ -41,31 +41,31 @@ use std::{
     time::Duration,
 };
 
-/// Users of one pass with something to be looked at or changed.
+/// Limit on the users that one reconciliation changes, or whose Secrets it checks.
 const AT_ONCE: usize = 250;
-/// A ready cluster that does not answer for so long counts as unreachable. Elections and starts are over
-/// sooner.
+/// A ready cluster that does not respond for this long is reported as unreachable. Elections and restarts
+/// finish sooner.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(30);
 
-/// Between two passes while brokers take new settings of security. No watch tells when they have them.
+/// Requeue delay while brokers apply new security settings. No watch event signals that they have finished.
 const CHANGING: Duration = Duration::from_secs(2);
 
-/// Why a pass ended early.
+/// An error that ends a reconciliation early.
 #[derive(Debug, thiserror::Error)]
 pub enum PassError {
-    /// Kafka did not answer.
+    /// A Kafka request failed.
     #[error(transparent)]
     Kafka(#[from] KafkaError),
-    /// Kafka did not answer to a request about several users.
+    /// A batched Kafka request for several users failed.
     #[error("{0}")]
     Unanswered(String),
-    /// No controller has told what there is.
+    /// No current metadata is available from the controllers.
     #[error("the operator has not loaded the cluster's metadata")]
     Unknown,
-    /// The API server did not answer.
+    /// A read from the API server failed.
     #[error("failed to read from the Kubernetes API: {}", crate::api_error::describe(.0))]
     Read(#[from] kube::Error),
-    /// The API server did not take something.
+    /// A write to the API server failed.
     #[error(transparent)]
     Write(#[from] WriteError),
     /// The Secret that holds the revocation list is missing.
@@ -77,20 +77,20 @@ pub enum PassError {
     /// The record of the tenants' users was not written for several users.
     #[error("failed to record the users of tenants: {0}")]
     TenantRecord(String),
-    /// Too slow.
+    /// The reconciliation exceeded its deadline.
     #[error("reconciliation timed out")]
     Deadline,
 }
 
-/// What a pass works on.
+/// The inputs of one reconciliation.
 pub struct Input {
     /// The cluster's name.
     pub key: ClusterKey,
-    /// The cluster, if there is one that can be read.
+    /// The cluster, if it exists and can be parsed.
     pub cluster: Option<KafkaCluster>,
     /// All resources that name it.
     pub users: Vec<Arc<KafkaUser>>,
-    /// Time since any fixed point.
+    /// Monotonic time.
     pub now: Duration,
 }
 
@@ -106,7 +106,7 @@ impl Input {
     }
 }
 
-/// What one pass over a cluster leaves to the next.
+/// Per-cluster state that is kept between reconciliations.
 #[derive(Default)]
 pub struct Memory {
     users: KnownUsers,
@@ -125,7 +125,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Whether nothing is known.
+    /// Whether nothing is cached.
     pub fn is_empty(&self) -> bool {
         self.users.0.is_empty()
             && self.tombstones.is_none()
@@ -164,12 +164,13 @@ impl Memory {
         if self.removed.is_empty() {
             return Ok(());
         }
+
         (self.tombstones, self.clients_ca) = (None, None);
         self.removed.record(input, context).await
     }
 }
 
-/// What is known of each resource, by its qualified name.
+/// The cached state of each resource, by qualified name.
 #[derive(Default)]
 struct KnownUsers(HashMap<String, Known>);
 
@@ -179,7 +180,7 @@ impl KnownUsers {
         self.0.retain(|name, _| there.contains(name));
     }
 
-    /// All that is known, brought up to date for `users`.
+    /// Refreshes the entries of `users`, and returns all entries.
     fn of(&mut self, users: &[Arc<KafkaUser>]) -> HashMap<String, &mut Known> {
         for user in users {
             let known = self.0.entry(user.qualified_name()).or_insert_with(|| Known::of(user));
@@ -189,31 +190,36 @@ impl KnownUsers {
             known.observe_finalizer(user);
             known.recover_status(user);
         }
+
         self.0.iter_mut().map(|(name, known)| (name.clone(), known)).collect()
     }
 }
 
-/// Makes a pass; when another one is due, whatever happens.
+/// Reconciles a cluster's users. Returns the requeue delay, if any.
 ///
 /// # Errors
-/// When something did not answer; what was done until then is done.
+/// Fails if a request to Kafka or the API server fails. Earlier changes are not rolled back.
 pub async fn pass(
     input: &Input,
     memory: &mut Memory,
     context: &Context,
 ) -> Result<Option<Duration>, PassError> {
     memory.users.0.values_mut().for_each(|it| it.is_reported = false);
+
     // A failure in these steps blocks only its own users.
     let recorded = memory.record_removed(input, context).await;
     let users = input.users.iter().filter(|it| !memory.removed.contains(&it.qualified_name()));
     let input = &input.with_users(users.cloned().collect());
     memory.users.keep_only(&input.users);
+
     let known = memory.users.of(&input.users);
     let (users, admitted) = memory.tenants.admit(input, known, &mut memory.clients_ca, context).await;
     let input = &input.with_users(users);
+
     let restored = finalizer::restore_finalizers(&input.users, memory.users.of(&input.users), context).await;
     let revoked = memory.revoke(input, context).await;
     let again = reconcile_users(input, memory, context).await?;
+
     recorded.and(admitted).and(restored)?;
     let remaining = (!memory.removed.is_empty()).then_some(CHANGING);
     Ok(again.into_iter().chain(revoked?).chain(remaining).min())
@@ -232,16 +238,19 @@ async fn reconcile_users(
             .await
             .map(|()| None);
     };
-    // A restore brings tombstones back, and no pass may have seen the cluster absent.
+
+    // A restore brings tombstones back, possibly before any reconciliation noticed that the cluster was gone.
     if std::mem::replace(&mut memory.cluster_uid, cluster.uid()) != cluster.uid() {
         memory.tombstones = None;
     }
+
     let image = context.metadata.image(&input.key);
     let has_owners = image.as_ref().is_some_and(|it| !OwnerRecords::read(OwnedKind::User, it).is_empty());
     let has_no_users = input.users.is_empty() && !memory.tenants.has_work() && !has_owners;
     if has_no_users && memory.tombstones(&input.key, context).await?.is_empty() {
         return Ok(None);
     }
+
     let is_in_use = image.as_ref().is_some_and(|image| !image.topics.is_empty());
     let is_paused = cluster.is_hibernated();
     let is_restoring = image.as_ref().is_some_and(|image| ownership::is_restoring(cluster, image));
@@ -253,11 +262,13 @@ async fn reconcile_users(
             .await
             .map(|()| None);
     }
+
     let admin = context.kafka.any_broker(&input.key);
     let client_listeners = client_listeners::read(cluster, &mut memory.trust, context).await?;
     let signer = signer(input, &mut memory.clients_ca, context).await?;
     let revoked = certificates::revocation::read(memory.clients_ca.as_ref());
     let image = image.ok_or(PassError::Unknown)?;
+
     let pass = Pass { input, admin, client_listeners, signer, revoked, image, context };
     let changing = pass.client_listeners.is_changing.then_some(CHANGING);
     Ok(pass.reconcile(memory).await?.into_iter().chain(changing).min())
@@ -272,6 +283,7 @@ async fn signer(
     if !input.users.iter().any(|it| type_(it) == Some(AuthenticationType::Tls)) {
         return Ok(None);
     }
+
     let name = names::clients_authority_secret(&input.key.name);
     context.secret_versions.refresh(secret, context.writer.client(), &input.key.namespace, &name).await?;
     Ok(certificates::of_clients(secret.as_ref(), &input.key.name))
@@ -281,34 +293,34 @@ fn is_ready(cluster: &KafkaCluster) -> bool {
     cluster.status.as_ref().is_some_and(|status| conditions::is_ready(&status.conditions))
 }
 
-/// A user that was ready stays so in its status: a restarting broker is the cluster's news, not each user's.
+/// Ready users keep their status. A broker restart is reported on the cluster, not on every user.
 fn is_new(known: &Known) -> bool {
     !conditions::is_ready(&known.status.conditions)
 }
 
-/// A pass over a cluster that is there.
+/// A reconciliation of the users of an existing cluster.
 pub struct Pass<'a> {
-    /// What it works on.
+    /// The resources to reconcile.
     pub input: &'a Input,
-    /// Whom to ask for changes.
+    /// The admin client that applies changes.
     pub admin: Admin,
     /// The listeners that users connect to.
     pub client_listeners: ClientListeners,
-    /// Who signs the certificates of users; none where nobody needs it.
+    /// The clients CA. It is loaded only if a user needs a certificate.
     pub signer: Option<CertificateAuthority>,
     /// The revocation list, as current as `signer`.
     pub revoked: RevocationList,
-    /// What the cluster has.
+    /// The cluster's metadata.
     pub image: Arc<MetadataImage>,
-    /// For everything else.
+    /// State shared by all controllers.
     pub context: &'a Context,
 }
 
 impl Pass<'_> {
-    /// Does all that is due, as far as one pass goes.
+    /// Reconciles one batch of users. Returns the requeue delay, if any.
     ///
     /// # Errors
-    /// As [`pass`].
+    /// See `reconcile_cluster`.
     pub async fn reconcile(&self, memory: &mut Memory) -> Result<Option<Duration>, PassError> {
         let present = Present::new(&self.image);
         let tombstones = memory.tombstones(&self.input.key, self.context).await?;
@@ -318,12 +330,14 @@ impl Pass<'_> {
             // Users that were applied again are compared with the metadata after the revocation.
             return Ok(Some(Duration::ZERO));
         }
+
         let mut unrevoked: BTreeSet<_> = tombstones.iter().map(|it| it.username()).collect();
         let revoked = memory.tenants.revoke(self, &present).await;
         if matches!(revoked, Ok(true)) {
             return Ok(Some(Duration::ZERO));
         }
         unrevoked.extend(memory.tenants.unrevoked().cloned());
+
         let mut known = memory.users.of(&self.input.users);
         let is_leaving = |it: &&Arc<KafkaUser>| it.metadata.deletion_timestamp.is_some();
         let (leaving, staying): (Vec<_>, Vec<_>) = self.input.users.iter().partition(is_leaving);
@@ -331,6 +345,7 @@ impl Pass<'_> {
             finalizer::let_go(&self.input.users, &mut known, self.context).await?;
             return Ok(None);
         }
+
         let claims = self.record_owners(staying, &mut memory.tenants, &present).await?;
         self.spare_owners(&leaving, &claims.owners, &mut known);
         let (mut works, has_more) = self.works(&leaving, &claims.owners, &mut known, &present);
@@ -341,9 +356,11 @@ impl Pass<'_> {
         revocation::record_replaced(self, &mut works).await;
         memory.tenants.enroll(self, &mut works).await;
         status::announce(self, &mut works).await;
+
         changes::carry_out(&self.admin, &mut works, self.input.now).await;
         confirm(self, &works).await;
         look::hand_out(self, &mut works).await;
+
         finalizer::finish(self, &mut works).await;
         outdated::finish(self, &mut works).await;
         status::tell(self, &mut works).await;
@@ -399,7 +416,8 @@ impl Pass<'_> {
         }
     }
 
-    /// All users, but of those with something to do no more than one pass takes, and whether there are more.
+    /// Creates the users' tasks, limiting the number that have work to do. Also returns whether any were
+    /// deferred.
     fn works<'a>(
         &self,
         leaving: &[&'a Arc<KafkaUser>],
@@ -421,12 +439,13 @@ impl Pass<'_> {
             })
             .collect();
         look::skip_unchanged(self, &mut works);
+
         let forgotten: BTreeSet<_> =
             works.iter().filter(|it| it.action != UserAction::Settle).map(|it| it.username.clone()).collect();
         let mut due = 0;
         let mut left = false;
         works.retain(|it| {
-            // Who takes over from another resource comes after it.
+            // A resource that takes over a username waits until the previous owner is cleaned up.
             let waits = it.action == UserAction::Settle && forgotten.contains(&it.username);
             let is_due = it.action != UserAction::Settle || it.changes_kafka() || it.is_due_for_a_look(now);
             due += usize::from(is_due);
@@ -438,21 +457,23 @@ impl Pass<'_> {
     }
 }
 
-/// When another pass is due: at once where this one has left something over.
+/// The delay until the next reconciliation. It is zero if work was deferred.
 fn again(works: &[Work<'_>], has_more: bool, now: Duration) -> Option<Duration> {
     if has_more || works.iter().any(|it| it.action == UserAction::Rename) {
         return Some(Duration::ZERO);
     }
+
     let is_refused = works.iter().any(|it| it.problem.is_some() || it.flaw.is_some());
-    // What was looked at just now has its time before it, though its password is new to the metadata.
+    // Ignore zero delays. A Secret that was just checked only appears due because its new password is not in
+    // the metadata yet.
     let looks = works.iter().filter_map(|it| it.next_look(now)).filter(|it| !it.is_zero());
     looks.chain(is_refused.then_some(REFUSED_FOR)).min()
 }
 
-/// Tells the users that wait what keeps passes from their end, for the time `failing_for` now.
+/// Reports `error` in the status of waiting users, if reconciliation has been failing for long enough.
 ///
 /// # Errors
-/// The API server did not take it.
+/// Fails if a status write fails.
 pub async fn report_failure(
     input: &Input,
     error: &PassError,
@@ -483,6 +504,7 @@ pub async fn report_failure(
         | PassError::TenantRecord(_)
         | PassError::Deadline => None,
     };
+
     // Overwriting a user's own outcome would flip its status in every reconciliation, and trigger the next.
     let is_waiting = |known: &Known| is_new(known) && !known.is_reported;
     match outcome {

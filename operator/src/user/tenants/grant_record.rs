@@ -92,6 +92,7 @@ mod tests {
     fn a_prefix_ends_when_none_of_its_namespaces_keeps_it() {
         let first = grants("red.eu.", &["a", "b"]);
         let record = GrantRecord::default().follow(&first);
+
         for (changed, withdrawn, has_ended) in [
             (grants("red.eu.", &["a"]), 1, false),
             (grants("red.", &["a"]), 2, false),

@@ -84,6 +84,7 @@ impl TenantSurvey<'_> {
     /// The users that keep access without a resource, by the name of their tenant.
     pub fn unmanaged(&self, plan: &RevocationPlan) -> BTreeMap<String, BTreeSet<String>> {
         let managed: BTreeSet<_> = self.accepted().map(KafkaUser::username).collect();
+
         let mut by_tenant = BTreeMap::<_, BTreeSet<_>>::new();
         for name in self.users_in_kafka() {
             let is_unmanaged = !managed.contains(&name) && !plan.stale.contains(&name);

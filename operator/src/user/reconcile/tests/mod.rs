@@ -53,7 +53,7 @@ mod looks;
 mod revocations;
 mod tombstones;
 
-/// What there is, and what was asked for.
+/// The state of the mock API server and broker, and the requests that they received.
 struct Scene {
     context: Context,
     signer: CertificateAuthority,
@@ -61,11 +61,11 @@ struct Scene {
     objects: Mutex<BTreeMap<(String, String), Value>>,
     image: Mutex<MetadataImage>,
     versions: AtomicU64,
-    /// Changes in Kafka, and writes to the API server, in their order.
+    /// Changes in Kafka and writes to the API server, in order.
     log: Mutex<Vec<String>>,
     events: Mutex<Vec<Value>>,
     has_authorizer: Mutex<bool>,
-    /// What listeners of type `sasl` need.
+    /// The SCRAM credential types that listeners of type `sasl` need.
     credentials: Mutex<Vec<AuthenticationType>>,
 }
 
@@ -90,6 +90,7 @@ impl Scene {
             has_authorizer: Mutex::new(true),
             credentials: Mutex::default(),
         });
+
         let server = Arc::clone(&scene);
         tokio::spawn(async move {
             while let Some((request, respond)) = handle.next_request().await {
@@ -101,9 +102,11 @@ impl Scene {
                 respond.send_response(Response::builder().status(code).body(body).unwrap());
             }
         });
+
         let broker = Arc::clone(&scene);
         let answer = move |key, version, id, body| Some(broker.kafka(key, version, id, body));
         let (address, _) = serving(1, Arc::new(answer)).await;
+
         let (host, port) = address.split_once(':').unwrap();
         let endpoint = BrokerEndpoint {
             name: "REPLICATION".into(),
@@ -126,7 +129,7 @@ impl Scene {
         lock(&self.log).push(what.into());
     }
 
-    /// What was done since this was last asked for.
+    /// Returns the logged writes, and clears the log.
     fn done(&self) -> Vec<String> {
         std::mem::take(&mut *lock(&self.log))
     }
@@ -139,6 +142,7 @@ impl Scene {
         let key = (plural.to_owned(), name.to_owned());
         let mut objects = lock(&self.objects);
         let missing = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "message": "no", "reason": "NotFound", "code": 404});
+
         if method == "GET" && plural == "shop" {
             let items: Vec<_> = objects.iter().filter(|(key, _)| key.0 == name).map(|(_, it)| it).collect();
             return (200, json!({"metadata": {}, "items": items}));
@@ -150,10 +154,12 @@ impl Scene {
             lock(&self.events).push(body.clone());
             return (201, body.clone());
         }
+
         self.note(format!("{method} {plural} {name}{}", if is_status { " status" } else { "" }));
         if method == "DELETE" {
             return objects.remove(&key).map_or((404, missing), |it| (200, it));
         }
+
         let version = self.versions.fetch_add(1, Ordering::Relaxed);
         let object =
             objects.entry(key).or_insert_with(|| json!({"metadata": {"uid": format!("uid-{name}")}}));
@@ -232,6 +238,7 @@ impl Scene {
                 )
             }
         };
+
         self.context.metadata.know(&key_of_demo(), lock(&self.image).clone());
         answer
     }
@@ -243,6 +250,7 @@ impl Scene {
                 let error_code = ErrorCode::SecurityDisabled.code();
                 return AclCreationResult { error_code, ..Default::default() };
             }
+
             let mut id = [0; 16];
             id[..8].copy_from_slice(&lock(&self.image).offset().to_be_bytes());
             self.commit(AccessControlEntryRecord {
@@ -273,6 +281,7 @@ impl Scene {
                 self.commit(RemoveAccessControlEntryRecord { id: record.id, ..Default::default() });
             }
         }
+
         let filter_results = request.filters.iter().map(|_| DeleteAclsFilterResult::default()).collect();
         DeleteAclsResponse { filter_results, ..Default::default() }
     }
@@ -285,6 +294,7 @@ impl Scene {
         let mut done = |user: &Str| {
             results.push(AlterUserScramCredentialsResult { user: user.clone(), ..Default::default() });
         };
+
         for it in request.deletions {
             done(&it.name);
             self.commit(RemoveUserScramCredentialRecord {
@@ -293,6 +303,7 @@ impl Scene {
                 ..Default::default()
             });
         }
+
         for it in request.upsertions {
             done(&it.name);
             self.commit(UserScramCredentialRecord {
@@ -304,6 +315,7 @@ impl Scene {
                 ..Default::default()
             });
         }
+
         AlterUserScramCredentialsResponse { results, ..Default::default() }
     }
 
@@ -363,7 +375,7 @@ impl Scene {
         Arc::clone(&lock(&self.image).security)
     }
 
-    /// Whether the cluster lets `name` in with the password of its Secret.
+    /// Whether the password in the user's Secret matches the credential in Kafka.
     fn lets_in(&self, name: &str) -> bool {
         let secret = self.secret(name).unwrap();
         let stored = self.security().scram[&(2, name.into())].clone();
@@ -388,6 +400,7 @@ impl Scene {
             mechanisms: Vec::new(),
             is_inside: true,
         };
+
         let remaining = memory.revoke(&input, &self.context).await.unwrap_or(Some(REFUSED_FOR));
         let pass = Pass {
             input: &input,
@@ -410,7 +423,7 @@ fn key_of_demo() -> ClusterKey {
     ClusterKey { namespace: "shop".to_owned(), name: "demo".to_owned() }
 }
 
-/// As the controller does with a salted password.
+/// Derives SCRAM's StoredKey from a salted password, as the controller does.
 fn stored_key(mechanism: i8, salted: &[u8]) -> Bytes {
     use aws_lc_rs::{digest, hmac};
     let hash = if mechanism == 1 { hmac::HMAC_SHA256 } else { hmac::HMAC_SHA512 };
@@ -431,6 +444,7 @@ async fn a_user_is_let_in_before_its_secret_is_there_and_then_nobody_is_asked_fo
     let (scene, address) = Scene::new().await;
     let mut memory = Memory::default();
     scene.apply("ada", &reader(&json!(["Read", "Describe"])));
+
     scene.pass(&address, &mut memory, 0).await;
     let expected = [
         "PATCH kafkausers ada",
@@ -463,6 +477,7 @@ async fn changes_reach_the_cluster_and_entries_of_others_stay() {
     let mut memory = Memory::default();
     scene.apply("ada", &reader(&json!(["Read", "Describe"])));
     scene.pass(&address, &mut memory, 0).await;
+
     let by_hand = AccessControlEntryRecord {
         id: Uuid::from_bytes([9; 16]),
         resource_type: 2,
@@ -477,6 +492,7 @@ async fn changes_reach_the_cluster_and_entries_of_others_stay() {
     scene.commit(by_hand);
     scene.apply("ada", &reader(&json!(["Read"])));
     scene.done();
+
     scene.pass(&address, &mut memory, 1).await;
     assert!(scene.done().contains(&"delete 1 acls".to_owned()));
     let status = scene.user("ada").status.unwrap();
@@ -499,7 +515,7 @@ async fn the_secret_is_where_the_password_comes_from() {
     scene.pass(&address, &mut memory, 0).await;
     let first = scene.secret("ada").unwrap();
 
-    // Somebody writes another one into it, and somebody else one into the cluster.
+    // Change the password manually, first in the Secret and then in Kafka.
     let mut chosen = first.clone();
     chosen.data.as_mut().unwrap().insert("password".to_owned(), k8s_openapi::ByteString(b"chosen".to_vec()));
     chosen.metadata.resource_version = Some("1000".to_owned());
@@ -509,6 +525,7 @@ async fn the_secret_is_where_the_password_comes_from() {
     let now = scene.secret("ada").unwrap();
     assert_eq!(text(&now, "password"), Some("chosen"));
     assert!(text(&now, "client.properties").unwrap().contains("chosen"));
+
     scene.commit(UserScramCredentialRecord {
         name: "ada".into(),
         mechanism: 2,
@@ -518,7 +535,7 @@ async fn the_secret_is_where_the_password_comes_from() {
     scene.pass(&address, &mut memory, 101).await;
     assert!(scene.lets_in("ada"), "at once");
 
-    // Without its Secret nobody knows it.
+    // Deleting the Secret loses the password, so a new one is generated.
     lock(&scene.objects).remove(&("secrets".to_owned(), "ada".to_owned()));
     scene.pass(&address, &mut memory, 200).await;
     assert!(scene.lets_in("ada"));
@@ -537,12 +554,14 @@ async fn no_password_is_made_up_where_somebody_else_has_set_one() {
     };
     scene.commit(by_hand.clone());
     scene.apply("ada", &reader(&json!(["Read"])));
+
     for at in [0, 10, 100] {
         scene.pass(&address, &mut memory, at).await;
         assert_eq!(scene.reason("ada"), "PasswordExists");
         assert_eq!(scene.security().scram[&(2, "ada".into())], by_hand);
         assert!(scene.secret("ada").is_none());
     }
+
     scene.commit(RemoveUserScramCredentialRecord { name: "ada".into(), mechanism: 2, ..Default::default() });
     scene.pass(&address, &mut memory, 101).await;
     assert!(scene.lets_in("ada"));
@@ -554,12 +573,15 @@ async fn a_cluster_without_an_authorizer_lets_users_in_and_gets_their_entries_on
     let mut memory = Memory::default();
     *lock(&scene.has_authorizer) = false;
     scene.apply("ada", &reader(&json!(["Read"])));
+
     assert_eq!(scene.pass(&address, &mut memory, 0).await, Some(REFUSED_FOR));
     assert!(scene.lets_in("ada"));
     assert_eq!(scene.reason("ada"), "AuthorizationDisabled");
+
     scene.done();
     scene.pass(&address, &mut memory, 1).await;
     assert_eq!(scene.done(), Vec::<String>::new(), "it was asked a moment ago");
+
     *lock(&scene.has_authorizer) = true;
     scene.pass(&address, &mut memory, 9).await;
     assert_eq!((scene.reason("ada"), scene.security().acls.len()), ("Ready".to_owned(), 1));
@@ -571,11 +593,13 @@ async fn another_way_to_prove_it_is_another_name_and_the_one_before_is_forgotten
     let mut memory = Memory::default();
     scene.apply("ada", &reader(&json!(["Read"])));
     scene.pass(&address, &mut memory, 0).await;
+
     let mut external = reader(&json!(["Read"]));
     external["authentication"]["type"] = "tls-external".into();
     scene.apply("ada", &external);
     assert_eq!(scene.pass(&address, &mut memory, 1).await, Some(Duration::ZERO));
     scene.pass(&address, &mut memory, 2).await;
+
     let security = scene.security();
     assert_eq!(security.acls.values().map(|it| &*it.principal).collect::<Vec<_>>(), ["User:CN=ada"]);
     assert!(security.scram.is_empty() && scene.secret("ada").is_none());
@@ -588,12 +612,14 @@ async fn a_certificate_comes_with_its_key_and_its_end() {
     let mut memory = Memory::default();
     scene.apply("ada", &json!({"authentication": {"type": "tls"}}));
     scene.pass(&address, &mut memory, 0).await;
+
     let keys: Vec<_> = scene.secret("ada").unwrap().data.unwrap().into_keys().collect();
     assert_eq!(keys, ["ca.crt", "user.crt", "user.key", "user.p12", "user.password"]);
     let status = scene.user("ada").status.unwrap();
     assert_eq!((status.username.as_deref(), scene.reason("ada")), (Some("CN=ada"), "NoListener".to_owned()));
     let end: Timestamp = status.certificate_not_after.unwrap().parse().unwrap();
     assert!((end.as_second() - clock::now().as_second() - 365 * 86_400).abs() < 600);
+
     scene.done();
     for at in [1, 100, 200] {
         scene.pass(&address, &mut memory, at).await;
@@ -606,10 +632,12 @@ async fn a_thousand_users_are_a_few_requests() {
     let (scene, address) = Scene::new().await;
     let mut memory = Memory::default();
     (0..1_000).for_each(|place| scene.apply(&format!("user-{place:04}"), &reader(&json!(["Read", "Write"]))));
+
     let mut passes = 1;
     while scene.pass(&address, &mut memory, 0).await == Some(Duration::ZERO) {
         passes += 1;
     }
+
     let (kubernetes, kafka): (Vec<_>, Vec<_>) =
         scene.done().into_iter().partition(|it| it.starts_with("PATCH"));
     assert_eq!((passes, kafka.len()), (4, 12), "{kafka:?}");

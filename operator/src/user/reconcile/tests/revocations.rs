@@ -88,9 +88,11 @@ async fn another_authentication_type_revokes_even_if_the_secret_or_the_status_is
         let (scene, address, _) = with_users(&tls()).await;
         let certificate = scene.certificate("ada");
         drop(scene.take(if lost == "secret" { "secrets" } else { "kafkausers" }, "ada"));
+
         scene.apply("ada", spec);
         scene.pass(&address, &mut Memory::default(), 1).await;
         assert!(scene.is_revoked(&certificate), "{spec}, without {lost}");
+
         scene.done();
         scene.pass(&address, &mut Memory::default(), 2).await;
         assert_eq!(scene.done(), Vec::<String>::new(), "{spec}, without {lost}");
@@ -103,11 +105,13 @@ async fn a_revocation_lasts_as_long_as_a_replaced_certificate() {
         |days: i32| json!({"authentication": {"type": "tls", "validityDays": days, "renewalDays": 1}});
     let (scene, address, mut memory) = with_users(&lasting(1000)).await;
     let long = scene.certificate("ada");
+
     scene.apply("ada", &lasting(10));
     scene.take("secrets", "ada");
     scene.pass(&address, &mut memory, 1).await;
     assert!(scene.certificate("ada").not_after.as_second() < long.not_after.as_second() - 900 * DAY);
     assert!(!scene.is_revoked(&long));
+
     scene.delete("ada");
     scene.pass(&address, &mut memory, 2).await;
     assert!(scene.is_revoked(&long));
@@ -120,6 +124,7 @@ async fn a_user_is_revoked_while_its_cluster_is_down_or_deleted() {
         let (scene, ..) = with_users(&tls()).await;
         let certificate = scene.certificate("ada");
         let is_deleted = cluster.is_none();
+
         scene.delete("ada");
         assert!(scene.offline_pass(cluster, vec![scene.user("ada")]).await);
         assert!(scene.is_revoked(&certificate));
@@ -177,9 +182,11 @@ async fn a_full_list_is_reported() {
     list::extend(&mut full, [("CN=a".to_owned(), entry)]);
     ca["data"]["revoked-certificates"] = json!(certificates::bytes(&full.to_string()));
     scene.put("secrets", CA, ca);
+
     scene.delete("ada");
     scene.pass(&address, &mut memory, 1).await;
     assert!(scene.user("ada").finalizers().is_empty() && scene.list() == full);
+
     let warned = async {
         while !lock(&scene.events).iter().any(|it| it["reason"] == "CertificateNotRevoked") {
             tokio::time::sleep(Duration::from_millis(10)).await;

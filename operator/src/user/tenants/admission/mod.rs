@@ -167,6 +167,7 @@ impl UserAdmission<'_> {
         let name = user.common_name();
         let tenant = self.grants.find(&namespace, &name);
         let tenant = tenant.ok_or_else(|| self.grants.rejection(&namespace, &name, "spec.userName"))?;
+
         // Both forms count, because a listener may map a certificate's subject to the plain name.
         let owner = if self.grants.super_users.iter().any(|it| plan::plain_name(it) == name) {
             "a super user of the cluster"
@@ -175,6 +176,7 @@ impl UserAdmission<'_> {
         } else {
             return Ok(tenant);
         };
+
         let message = format!("spec.userName: {name} is {owner}; create the KafkaUser with another name");
         Err(Outcome::degraded(NOT_PERMITTED, message, false))
     }
@@ -187,6 +189,7 @@ impl UserAdmission<'_> {
         if self.readers.is_none() && acls.any(|it| is_read(it) && !it.name.starts_with(&tenant.spec.prefix)) {
             return UserVerdict::Pending;
         }
+
         let forbidden = |entry: &AclEntry| Some((NOT_PERMITTED, self.forbidden(entry, user, tenant)?));
         let problem = (self.grants.suspension.clone().map(|why| (NOT_ENFORCED, why)))
             .or_else(|| wanted.acls.iter().find_map(forbidden))
@@ -195,9 +198,11 @@ impl UserAdmission<'_> {
             allocation.add(i64::from(!has_access), &wanted.quotas, &held.quotas);
             return UserVerdict::Admitted;
         };
+
         if !has_access {
             return UserVerdict::Rejected(Outcome::degraded(reason, message, false));
         }
+
         let message = format!("{message}. Until then, changes to the user's ACLs and quotas are not applied");
         let outcome = Outcome::degraded(reason, message, true);
         held.acls.retain(|it| it.permission == acl::DENY || forbidden(it).is_none());
@@ -271,6 +276,7 @@ impl Allocation {
                  owner to raise spec.limits.users"
             )
         });
+
         let quotas = [
             ("producerByteRate", plan::PRODUCER_BYTE_RATE, sums.producer_byte_rate),
             ("consumerByteRate", plan::CONSUMER_BYTE_RATE, sums.consumer_byte_rate),
@@ -288,6 +294,7 @@ impl Allocation {
                 "spec.quotas.{field}: KafkaTenant {name} limits the sum over its users to {limit}, {fix}"
             ))
         });
+
         too_many.or(too_fast).map(|message| (LIMIT_EXCEEDED, message))
     }
 }

@@ -60,6 +60,7 @@ impl Scene {
         let mut verdicts = admission.judge(&Vec::from_iter(users), &mut owners).0;
         let verdicts: Vec<_> =
             users.iter().map(|it| verdicts.remove(&it.qualified_name()).unwrap()).collect();
+
         (self.record, self.image) = Default::default();
         for (user, verdict) in users.iter().zip(&verdicts) {
             match verdict {
@@ -81,6 +82,7 @@ impl Scene {
             user.username(),
             RecordedUser { resource: user.qualified_name(), ..RecordedUser::default() },
         );
+
         for acl in wanted.acls {
             let id = u128::try_from(self.image.security.acls.values().count() + 1).unwrap();
             let record = AccessControlEntryRecord {
@@ -96,6 +98,7 @@ impl Scene {
             };
             self.image.apply(&record.into()).unwrap();
         }
+
         for (key, value) in wanted.quotas {
             let name = Some(user.username().into());
             let entity =
@@ -155,13 +158,16 @@ fn a_forbidden_edit_changes_nothing_and_a_withdrawn_reader_loses_only_that_acl()
     scene.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
     let rules = [rule("topic", "prefix", "red.", "Write"), rule("topic", "literal", "blue.x", "Read")];
     assert_eq!(scene.reasons(&[with_acls("red", "red.app", &rules)]), ["+"]);
+
     let before = scene.acls("red.app");
     let wildcard = [with_acls("red", "red.app", &[rule("topic", "literal", "*", "All")])];
     assert_eq!(scene.reasons(&wildcard), ["+NotPermitted"]);
     assert_eq!(scene.acls("red.app"), before);
+
     scene.readers = Some(Readers::default());
     assert_eq!(scene.reasons(&[with_acls("red", "red.app", &rules)]), ["+NotPermitted"]);
     assert_eq!(scene.acls("red.app"), ["allow Write topic prefix * red."]);
+
     scene.readers = None;
     assert_eq!(scene.reasons(&[with_acls("red", "red.app", &rules)]), ["pending"]);
 }
@@ -184,7 +190,9 @@ fn limits_block_only_new_users_and_higher_quotas() {
     let rated = |name, age, rate| user("red", name, age, &json!({"quotas": {"producerByteRate": rate}}));
     let mut scene = Scene::new(&limits(2, 100));
     let users = [rated("red.a", 3, 60), rated("red.b", 2, 50), rated("red.c", 1, 40), rated("red.d", 0, 1)];
+
     assert_eq!(scene.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
+
     scene.tenants[0] = tenant("red", 1, &limits(1, 10));
     assert_eq!(scene.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
     assert_eq!(scene.reasons(&[rated("red.a", 3, 61), rated("red.c", 1, 30)]), ["+LimitExceeded", "+"]);
@@ -248,6 +256,7 @@ fn random_user(dice: &mut Dice, tenant: &KafkaTenant) -> KafkaUser {
             operation,
         )
     };
+
     let rules: Vec<_> = (0..=dice.below(2)).map(|_| random_rule(dice)).collect();
     let mut user = with_acls(&tenant.name_any(), "app", &rules);
     user.spec.user_name = Some(format!("{}app", tenant.spec.prefix));
@@ -277,6 +286,7 @@ fn no_history_of_edits_gives_a_user_access_outside_its_prefix_without_a_grant() 
             scene.readers = Some(Readers { granted: readers.clone(), ..Readers::default() });
             let users: Vec<_> = scene.tenants.iter().map(|it| random_user(dice, it)).collect();
             scene.apply(&users);
+
             for acl in scene.image.security.acls.values() {
                 let resource = &scene.record.0[acl.principal.trim_start_matches("User:")].resource;
                 let owner = resource.split('/').next().unwrap();
@@ -293,5 +303,6 @@ fn no_history_of_edits_gives_a_user_access_outside_its_prefix_without_a_grant() 
             }
         }
     }
+
     assert!(own > 500 && shared > 500, "too little was admitted: {own} and {shared}");
 }

@@ -37,19 +37,19 @@ pub fn skip_unchanged(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     let signer = digest(pass.signer.as_ref());
     let now = clock::now();
 
-    for work in works.iter_mut().filter(|it| it.is_due_for_a_look(pass.input.now)) {
+    for work in works.iter_mut().filter(|task| task.is_due_for_a_look(pass.input.now)) {
         let namespace = work.user.namespace().unwrap_or_default();
         let is_at = |name: &str, version: &Option<String>| {
             pass.context.secret_versions.is_at(&namespace, name, version.as_deref())
         };
-        let is_unchanged = work.known.look.as_ref().is_some_and(|look| {
-            let [own, given] = &look.versions;
-            work.is_same_as(look)
-                && look.problem.is_none()
-                && look.signer == with_revocation(signer, pass, work)
-                && now < look.expires
+        let is_unchanged = work.known.look.as_ref().is_some_and(|check| {
+            let [own, provided] = &check.versions;
+            work.is_same_as(check)
+                && check.problem.is_none()
+                && check.signer == with_revocation(signer, pass, work)
+                && now < check.expires
                 && is_at(&work.user.name_any(), own)
-                && password::source(work.user).is_none_or(|(name, _)| is_at(name, given))
+                && password::source(work.user).is_none_or(|(name, _)| is_at(name, provided))
         });
 
         if let Some(look) = work.known.look.as_mut().filter(|_| is_unchanged) {
@@ -60,7 +60,7 @@ pub fn skip_unchanged(pass: &Pass<'_>, works: &mut [Work<'_>]) {
 
 fn digest(signer: Option<&CertificateAuthority>) -> u64 {
     let mut hasher = DefaultHasher::new();
-    signer.map(|it| (&it.current.certificate, it.trusted())).hash(&mut hasher);
+    signer.map(|ca| (&ca.current.certificate, ca.trusted())).hash(&mut hasher);
     hasher.finish()
 }
 
@@ -78,15 +78,15 @@ fn renewal_time(work: &Work<'_>, now: Timestamp) -> Option<Timestamp> {
 
 /// Checks the Secrets that are due, and plans the passwords to set in Kafka and the Secrets to write.
 pub async fn carry_out(pass: &Pass<'_>, works: &mut [Work<'_>]) {
-    let looks = stream::iter(works.iter_mut().filter(|it| it.goes_on()));
-    looks.for_each_concurrent(AT_ONCE, |work| look(pass, work)).await;
+    let active = stream::iter(works.iter_mut().filter(|task| task.goes_on()));
+    active.for_each_concurrent(AT_ONCE, |work| look(pass, work)).await;
 }
 
 async fn look(pass: &Pass<'_>, work: &mut Work<'_>) {
     let Some(type_) = work.proof() else { return };
     if !work.is_due_for_a_look(pass.input.now) {
-        let problem = work.known.look.as_ref().and_then(|it| it.problem.clone());
-        return problem.into_iter().for_each(|it| work.note(it));
+        let problem = work.known.look.as_ref().and_then(|previous| previous.problem.clone());
+        return problem.into_iter().for_each(|outcome| work.note(outcome));
     }
 
     let secrets = match Secrets::read(work.user, pass.context.writer.client()).await {
@@ -105,7 +105,7 @@ async fn look(pass: &Pass<'_>, work: &mut Work<'_>) {
     }
 
     let now = clock::now();
-    let look = SecretCheck {
+    let check = SecretCheck {
         with: work.compared_with,
         salts: work.salts(),
         versions: secrets.versions(),
@@ -116,22 +116,22 @@ async fn look(pass: &Pass<'_>, work: &mut Work<'_>) {
         problem: None,
     };
     let is_same = |before: &SecretCheck| {
-        SecretCheck { at: look.at, signer: look.signer, expires: look.expires, ..before.clone() } == look
+        SecretCheck { at: check.at, signer: check.signer, expires: check.expires, ..before.clone() } == check
     };
-    let is_known = work.known.look.as_ref().is_some_and(is_same);
-    work.looked = Some(look);
+    let is_unchanged = work.known.look.as_ref().is_some_and(is_same);
+    work.looked = Some(check);
 
     // A certificate can become due for renewal even if nothing has changed.
-    if (!is_known || type_ == AuthenticationType::Tls)
+    if (!is_unchanged || type_ == AuthenticationType::Tls)
         && let Err(problem) = compare(pass, work, type_, secrets).await
     {
         work.known.look =
-            work.looked.take().map(|look| SecretCheck { problem: Some(problem.clone()), ..look });
+            work.looked.take().map(|check| SecretCheck { problem: Some(problem.clone()), ..check });
         work.note(problem);
     }
 
-    if let (Some(renewal), Some(look)) = (renewal_time(work, now), &mut work.looked) {
-        look.expires = look.expires.min(renewal);
+    if let (Some(renewal), Some(check)) = (renewal_time(work, now), &mut work.looked) {
+        check.expires = check.expires.min(renewal);
     }
 }
 
@@ -163,9 +163,9 @@ async fn compare(
             secret::data(&work.username, &Proof::Password(type_, &password), &pass.client_listeners)
         }
         None => {
-            let certified = certified(pass, work, &secrets).await?;
-            work.not_after = certified.not_after();
-            secret::data(&work.username, &Proof::Certificate(&certified), &pass.client_listeners)
+            let issued = certified(pass, work, &secrets).await?;
+            work.not_after = issued.not_after();
+            secret::data(&work.username, &Proof::Certificate(&issued), &pass.client_listeners)
         }
     };
 
@@ -179,7 +179,8 @@ async fn compare(
 
 fn password(work: &mut Work<'_>, type_: AuthenticationType, secrets: &Secrets) -> Result<String, Outcome> {
     let own = &work.known.status.made.passwords;
-    let found = password::find(work.user, secrets, work.stored.keys().any(|it| !own.contains(it)));
+    let found =
+        password::find(work.user, secrets, work.stored.keys().any(|stored_type| !own.contains(stored_type)));
     let found = found.map_err(|problem| {
         // A user that already has a password can keep using it.
         let has_password = work.stored.contains_key(&type_) && own.contains(&type_);
@@ -199,7 +200,7 @@ async fn certified(pass: &Pass<'_>, work: &mut Work<'_>, secrets: &Secrets) -> R
             "waiting to issue the user's certificate: the cluster has no clients CA yet",
         )
     };
-    let (Some(authority), Some(authentication)) = (&pass.signer, &work.user.spec.authentication) else {
+    let (Some(ca), Some(authentication)) = (&pass.signer, &work.user.spec.authentication) else {
         return Err(waiting());
     };
 
@@ -207,11 +208,11 @@ async fn certified(pass: &Pass<'_>, work: &mut Work<'_>, secrets: &Secrets) -> R
     let now = clock::now();
     let current = revocation::current_certificate(work.user, secrets.own.as_ref());
     let valid_from = later(Timestamp::UNIX_EPOCH, pass.revoked.valid_from(&work.username).unwrap_or(0));
-    let why = match Certified::read(secrets.own.as_ref(), &wanted, authority, now) {
-        Ok(_) if current.as_ref().is_some_and(|it| it.not_before < valid_from) => {
+    let why = match Certified::read(secrets.own.as_ref(), &wanted, ca, now) {
+        Ok(_) if current.as_ref().is_some_and(|facts| facts.not_before < valid_from) => {
             Due::Invalid("the certificate is revoked".to_owned())
         }
-        Ok(there) => return Ok(there),
+        Ok(existing) => return Ok(existing),
         Err(why) => why,
     };
 
@@ -222,9 +223,9 @@ async fn certified(pass: &Pass<'_>, work: &mut Work<'_>, secrets: &Secrets) -> R
     work.replaced_not_after = revocation::last_expiry(current.as_ref(), work.known);
 
     // Backdating must not move the certificate before the revocation of its name.
-    let authority = authority.clone();
+    let ca = ca.clone();
     let now = now.max(later(valid_from, BACKDATED));
-    let issued = move || Certified::issue(&wanted, &authority, now, password::fresh());
+    let issued = move || Certified::issue(&wanted, &ca, now, password::fresh());
     let issued = crate::blocking::run(issued).await.map_err(|_| waiting())?;
     issued.map_err(|error| Outcome::degraded("CertificateFailed", error.to_string(), false))
 }
@@ -237,25 +238,25 @@ async fn news(
     password: String,
 ) -> Option<Salted> {
     let compared = crate::blocking::run(move || {
-        let is_known = stored.is_some_and(|it| mechanism.is_of(&it, &password));
-        (!is_known).then(|| mechanism.salted(&password, ids::fill))
+        let is_current = stored.is_some_and(|credential| mechanism.is_of(&credential, &password));
+        (!is_current).then(|| mechanism.salted(&password, ids::fill))
     });
     compared.await.ok().flatten()
 }
 
 /// Writes the Secrets of the users whose changes were applied.
 pub async fn hand_out(pass: &Pass<'_>, works: &mut [Work<'_>]) {
-    let ready = stream::iter(works.iter_mut().filter(|it| it.goes_on()));
+    let ready = stream::iter(works.iter_mut().filter(|task| task.goes_on()));
     let write = async |work: &mut Work<'_>| {
         if let Err(error) = write_secret(pass, work).await {
             return work.failed(error);
         }
 
-        if let Some(mut look) = work.looked.take() {
+        if let Some(mut check) = work.looked.take() {
             for (mechanism, salted) in &work.passwords {
-                look.salts.insert(mechanism.code(), salted.salt.clone().into());
+                check.salts.insert(mechanism.code(), salted.salt.clone().into());
             }
-            work.known.look = Some(look);
+            work.known.look = Some(check);
         }
     };
     ready.for_each_concurrent(AT_ONCE, write).await;
@@ -264,22 +265,22 @@ pub async fn hand_out(pass: &Pass<'_>, works: &mut [Work<'_>]) {
 /// A rejection becomes the user's own condition, and is retried later.
 async fn write_secret(pass: &Pass<'_>, work: &mut Work<'_>) -> Result<(), WriteError> {
     let Some((wanted, present)) = work.secret.take() else { return Ok(()) };
-    let is_usable = present
-        .as_ref()
-        .is_some_and(|it| secret::text(it, secret::PASSWORD) == secret::text(&wanted, secret::PASSWORD));
+    let is_usable = present.as_ref().is_some_and(|existing| {
+        secret::text(existing, secret::PASSWORD) == secret::text(&wanted, secret::PASSWORD)
+    });
 
     let namespace = work.user.namespace().unwrap_or_default();
     match pass.context.writer.apply(&namespace, &[wanted], present.as_slice()).await {
         Ok(written) => {
             work.known.unsaved_password = None;
-            if let (Some(look), [own]) = (&mut work.looked, &*written) {
-                look.versions[0] = own.resource_version();
+            if let (Some(check), [own]) = (&mut work.looked, &*written) {
+                check.versions[0] = own.resource_version();
             }
         }
         Err(error) => {
             let Some(why) = error.refusal() else { return Err(error) };
             let outcome = Outcome::degraded("ApplyRefused", why, is_usable);
-            work.looked.iter_mut().for_each(|look| look.problem = Some(outcome.clone()));
+            work.looked.iter_mut().for_each(|check| check.problem = Some(outcome.clone()));
             work.not_after = None;
             work.note(outcome);
         }

@@ -33,8 +33,8 @@ pub fn withhold_acls(user: &KafkaUser, wanted: &mut Wanted, present: &Present<'_
 
     let held = present.held(&user.username()).acls;
     let withheld: Entries =
-        wanted.acls.difference(&held).filter(|it| it.permission != acl::DENY).cloned().collect();
-    wanted.acls.retain(|it| !withheld.contains(it));
+        wanted.acls.difference(&held).filter(|entry| entry.permission != acl::DENY).cloned().collect();
+    wanted.acls.retain(|entry| !withheld.contains(entry));
     Some(withheld)
 }
 
@@ -74,7 +74,8 @@ pub fn outcome(work: &Work<'_>) -> Option<Outcome> {
 
 /// Removes the annotation from the resources that agree with the backup, so that later changes apply.
 pub async fn finish(pass: &Pass<'_>, works: &mut [Work<'_>]) {
-    let agrees = |it: &&mut Work<'_>| it.withheld_acls.is_some() && it.goes_on() && outcome(it).is_none();
+    let agrees =
+        |task: &&mut Work<'_>| task.withheld_acls.is_some() && task.goes_on() && outcome(task).is_none();
     let finished = stream::iter(works.iter_mut().filter(agrees));
     finished.for_each_concurrent(AT_ONCE, |work| remove_annotation(pass, work)).await;
 }

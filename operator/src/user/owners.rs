@@ -30,7 +30,7 @@ pub fn claims<'a>(
     records: &mut OwnerRecords,
     present: &Present<'_>,
 ) -> UserClaims<'a> {
-    let (admitted, own): (Vec<_>, Vec<_>) = users.into_iter().partition(|it| it.is_of_tenant());
+    let (admitted, own): (Vec<_>, Vec<_>) = users.into_iter().partition(|user| user.is_of_tenant());
     let mut by_name = BTreeMap::<_, Vec<&'a Arc<KafkaUser>>>::new();
     for user in own {
         by_name.entry(user.username()).or_default().push(user);
@@ -40,7 +40,7 @@ pub fn claims<'a>(
     for (name, group) in by_name {
         let resources: Vec<&KafkaUser> = group.iter().copied().map(Arc::as_ref).collect();
         // The cluster's namespace takes precedence over a tenant's resource.
-        let recorded = records.owner(&name).filter(|it| !it.contains('/'));
+        let recorded = records.owner(&name).filter(|owner| !owner.contains('/'));
         let owner = choose(&name, &resources, recorded, shows_ownership, present);
         for user in group {
             match conflict(user, &owner) {
@@ -67,10 +67,10 @@ pub fn choose(
     is_in_effect: impl Fn(&KafkaUser) -> bool,
     present: &Present<'_>,
 ) -> Result<String, NoOwner> {
-    let names: Vec<_> = resources.iter().map(|it| it.qualified_name()).collect();
+    let names: Vec<_> = resources.iter().map(|user| user.qualified_name()).collect();
     let claimants = resources.iter().copied().zip(&names).map(|(user, resource)| Claimant {
         resource,
-        created: user.creation_timestamp().map_or(0, |it| it.0.as_second()),
+        created: user.creation_timestamp().map_or(0, |time| time.0.as_second()),
         is_in_effect: is_in_effect(user),
         is_designated: ownership::is_designated(user.annotations(), resource),
         // Deleting a user must revoke it, even beside an identical copy.
@@ -107,7 +107,7 @@ fn shows_ownership(user: &KafkaUser) -> bool {
         let ready = conditions::of(ConditionType::Ready, &status.conditions);
         has_credentials(status)
             && status.username == Some(user.username())
-            && ready.is_none_or(|it| it.reason != CONFLICT)
+            && ready.is_none_or(|condition| condition.reason != CONFLICT)
     })
 }
 
@@ -124,7 +124,7 @@ mod tests {
         let mut records = OwnerRecords::read(OwnedKind::User, image);
         let claims = claims(users.iter().collect(), &mut records, &Present::new(image));
         assert_eq!(claims.owners.len() + claims.rejected.len(), users.len());
-        claims.owners.iter().map(|it| it.name_any()).collect()
+        claims.owners.iter().map(|user| user.name_any()).collect()
     }
 
     #[test]

@@ -63,7 +63,7 @@ fn version(user: &KafkaUser) -> (Option<i64>, bool) {
 
 /// Whether the operator issues the user's certificates.
 pub fn is_tls(user: &KafkaUser) -> bool {
-    user.spec.authentication.as_ref().is_some_and(|it| it.type_ == AuthenticationType::Tls)
+    user.spec.authentication.as_ref().is_some_and(|auth| auth.type_ == AuthenticationType::Tls)
 }
 
 /// The subject of the user's certificates, whatever its authentication type is now.
@@ -103,10 +103,10 @@ pub async fn record(
     let all = input.users.iter().filter_map(|user| Some((&**user, known.remove(&user.qualified_name())?)));
     let mut due: Vec<_> = all.filter(|(user, known)| is_due(user, known)).collect();
     let is_deleted = |user: &KafkaUser| user.metadata.deletion_timestamp.is_some();
-    if due.iter().any(|it| is_deleted(it.0))
+    if due.iter().any(|candidate| is_deleted(candidate.0))
         && finalizer::go_with_others(&input.key.namespace, context).await?
     {
-        due.retain(|it| !is_deleted(it.0));
+        due.retain(|candidate| !is_deleted(candidate.0));
     }
 
     // Creating thousands of users must not delay a revocation.
@@ -125,7 +125,8 @@ pub async fn record(
 
     if !issued.is_empty() {
         *ca = None;
-        let entries: Vec<_> = issued.iter().map(|(user, _, entry, it)| (*user, *entry, *it)).collect();
+        let entries: Vec<_> =
+            issued.iter().map(|(user, _, entry, current)| (*user, *entry, *current)).collect();
         revoke(input, &entries, context).await?;
         issued.into_iter().for_each(|(user, known, ..)| known.revocation_checked = Some(version(user)));
     }
@@ -147,11 +148,13 @@ async fn check(user: &KafkaUser, known: &Known, context: &Context) -> Result<Fin
 
     let Some(expires) = last_expiry(current.as_ref(), known) else { return Ok(Finding::Nothing) };
     let latest = Api::<KafkaUser>::namespaced(client.clone(), &namespace).get_opt(&user.name_any()).await?;
-    if !known.is_removed && latest.is_some_and(|it| it.uid() != user.uid() || version(&it) != version(user)) {
+    if !known.is_removed
+        && latest.is_some_and(|latest| latest.uid() != user.uid() || version(&latest) != version(user))
+    {
         return Ok(Finding::Outdated);
     }
     let now = clock::now().as_second();
-    let current = current.map(|it| it.not_before.as_second());
+    let current = current.map(|facts| facts.not_before.as_second());
     // The operator that issued the certificate may have had a faster clock.
     let newest = current.unwrap_or(0).clamp(now - BACKDATED, now);
     let entry = Revocation { issued_before: newest + 1, expires: expires.as_second().min(now + LIFE) };
@@ -178,14 +181,14 @@ async fn is_from_discarded_ca(
 
 /// The certificate in the user's own Secret.
 pub fn current_certificate(user: &KafkaUser, secret: Option<&Secret>) -> Option<Facts> {
-    let secret = secret.filter(|it| is_ours(it, &user.spec.cluster))?;
-    Facts::read(text(secret, certificate::CERTIFICATE)?).filter(|it| it.subject == subject(user))
+    let secret = secret.filter(|secret| is_ours(secret, &user.spec.cluster))?;
+    Facts::read(text(secret, certificate::CERTIFICATE)?).filter(|facts| facts.subject == subject(user))
 }
 
 /// The later of the expiry times in the user's Secret and in its status.
 pub fn last_expiry(current: Option<&Facts>, known: &Known) -> Option<Timestamp> {
-    let recorded = known.status.certificate_not_after.as_ref().and_then(|it| it.parse().ok());
-    current.map(|it| it.not_after).max(recorded)
+    let recorded = known.status.certificate_not_after.as_ref().and_then(|time| time.parse().ok());
+    current.map(|facts| facts.not_after).max(recorded)
 }
 
 async fn revoke(
@@ -196,13 +199,17 @@ async fn revoke(
     let entries = |list: &RevocationList| {
         // Repeating it after a restart would hit a resource that has taken over the name since.
         let is_done = |user: &KafkaUser, current: Option<i64>| {
-            !is_tls(user) && current.zip(list.valid_from(&subject(user))).is_some_and(|(it, from)| it < from)
+            !is_tls(user)
+                && current
+                    .zip(list.valid_from(&subject(user)))
+                    .is_some_and(|(not_before, from)| not_before < from)
         };
         let new = issued.iter().filter(|(user, _, current)| !is_done(user, *current));
         new.map(|(user, entry, _)| (subject(user), *entry)).collect()
     };
 
-    let has_cluster = input.cluster.as_ref().is_some_and(|it| it.metadata.deletion_timestamp.is_none());
+    let has_cluster =
+        input.cluster.as_ref().is_some_and(|cluster| cluster.metadata.deletion_timestamp.is_none());
     let rejected = match store(&input.key, entries, context).await {
         // The CA was deleted with the cluster.
         Err(PassError::NoClientsCa) if !has_cluster => return Ok(()),
@@ -295,7 +302,8 @@ async fn report_full(subject: &str, object: &ObjectReference, cluster: &str, con
 /// later revocation then lasts long enough.
 pub async fn record_replaced(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     let entry = |work: &Work<'_>| {
-        let expires = work.replaced_not_after.filter(|it| Some(*it) > work.not_after)?.as_second();
+        let expires =
+            work.replaced_not_after.filter(|not_after| Some(*not_after) > work.not_after)?.as_second();
         Some((subject(work.user), Revocation { issued_before: 0, expires }))
     };
     let entries: Vec<_> = works.iter().filter_map(entry).collect();
@@ -304,7 +312,7 @@ pub async fn record_replaced(pass: &Pass<'_>, works: &mut [Work<'_>]) {
         && let Err(error) = store(&pass.input.key, |_| entries, pass.context).await
     {
         let message = error.to_string();
-        for work in works.iter_mut().filter(|it| entry(it).is_some()) {
+        for work in works.iter_mut().filter(|task| entry(task).is_some()) {
             work.failed(PassError::RevocationList(message.clone()));
         }
     }
@@ -318,7 +326,8 @@ async fn store(
 ) -> Result<BTreeSet<String>, PassError> {
     let name = names::clients_authority_secret(&cluster.name);
     let api = Api::<Secret>::namespaced(context.writer.client().clone(), &cluster.namespace);
-    let ca = api.get_opt(&name).await?.filter(|it| it.labels().get(names::CLUSTER) == Some(&cluster.name));
+    let ca =
+        api.get_opt(&name).await?.filter(|secret| secret.labels().get(names::CLUSTER) == Some(&cluster.name));
     let ca = ca.ok_or(PassError::NoClientsCa)?;
 
     let mut list = revocation::read(Some(&ca));

@@ -34,29 +34,29 @@ const EVENTS: usize = 10;
 /// Adds the finalizer, and records in `status.made` the entries that are about to be created. If the
 /// reconciliation is then interrupted, they are not mistaken for unmanaged entries.
 pub async fn announce(pass: &Pass<'_>, works: &mut [Work<'_>]) {
-    let begins = |it: &&mut Work<'_>| {
+    let has_intent = |task: &&mut Work<'_>| {
         // A resource that finds everything in place needs the finalizer too.
-        let adopts = !it.known.is_held && (!it.plan.made.is_empty() || it.not_after.is_some());
-        it.goes_on()
-            && it.action == UserAction::Settle
-            && (it.changes_kafka() || it.secret.is_some() || adopts)
+        let adopts = !task.known.is_held && (!task.plan.made.is_empty() || task.not_after.is_some());
+        task.goes_on()
+            && task.action == UserAction::Settle
+            && (task.changes_kafka() || task.secret.is_some() || adopts)
     };
 
-    let announce = async |work: &mut Work<'_>| {
+    let record = async |work: &mut Work<'_>| {
         if let Err(error) = announce_one(pass.context, work).await {
             work.failed(error);
         }
     };
-    stream::iter(works.iter_mut().filter(begins)).for_each_concurrent(AT_ONCE, announce).await;
+    stream::iter(works.iter_mut().filter(has_intent)).for_each_concurrent(AT_ONCE, record).await;
 }
 
 async fn announce_one(context: &Context, work: &mut Work<'_>) -> Result<(), PassError> {
     finalizer::hold(work.user, work.known, context).await?;
 
-    let made = work.made_meanwhile();
-    if work.changes_kafka() && work.known.status.made != made {
+    let managed = work.made_meanwhile();
+    if work.changes_kafka() && work.known.status.made != managed {
         let username = Some(work.username.clone());
-        let mut status = KafkaUserStatus { made, username, ..work.known.status.clone() };
+        let mut status = KafkaUserStatus { made: managed, username, ..work.known.status.clone() };
         if status.conditions.is_empty() {
             let creating = Outcome::progressing("Creating", "the user is being created");
             status.conditions = creating.conditions(&[], work.user.metadata.generation, clock::now());
@@ -69,14 +69,14 @@ async fn announce_one(context: &Context, work: &mut Work<'_>) -> Result<(), Pass
 /// Writes each task's outcome to its user's status.
 pub async fn tell(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     let events = AtomicUsize::new(0);
-    let tell = async |work: &mut Work<'_>| {
+    let update_status = async |work: &mut Work<'_>| {
         let secret = work.proof().and_then(|_| {
-            let had = work.known.status.secret.clone();
-            if work.problem.is_none() { Some(work.user.name_any()) } else { had }
+            let previous = work.known.status.secret.clone();
+            if work.problem.is_none() { Some(work.user.name_any()) } else { previous }
         });
         let outcome = outcome(work, pass);
 
-        let is_new = work.not_after.map(|it| it.to_string()) != work.known.status.certificate_not_after;
+        let is_new = work.not_after.map(|time| time.to_string()) != work.known.status.certificate_not_after;
         if let Some(note) = shortened(work, pass).filter(|_| is_new && work.not_after.is_some())
             && events.fetch_add(1, Ordering::Relaxed) < EVENTS
         {
@@ -93,14 +93,15 @@ pub async fn tell(pass: &Pass<'_>, works: &mut [Work<'_>]) {
         }
     };
 
-    let told = works.iter_mut().filter(|it| it.failure.is_none() && it.action == UserAction::Settle);
-    stream::iter(told).for_each_concurrent(AT_ONCE, tell).await;
+    let completed =
+        works.iter_mut().filter(|task| task.failure.is_none() && task.action == UserAction::Settle);
+    stream::iter(completed).for_each_concurrent(AT_ONCE, update_status).await;
 }
 
 fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
-    let wrong = work.problem.as_ref().or(work.flaw.as_ref());
+    let problem = work.problem.as_ref().or(work.flaw.as_ref());
     let cluster = &pass.input.key.name;
-    let without_door = || {
+    let listener_problem = || {
         let type_ = work.user.spec.authentication.as_ref()?.type_;
         if pass.client_listeners.of(type_).is_none()
             && super::credentials::client_listeners::has_listener(pass.input.cluster.as_ref()?, type_)
@@ -117,11 +118,12 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
         }
 
         let type_ =
-            serde_json::to_value(Some(type_).filter(|it| pass.client_listeners.of(*it).is_none())?).ok()?;
-        let asks_for = type_.as_str()?.trim_end_matches("-external");
+            serde_json::to_value(Some(type_).filter(|type_| pass.client_listeners.of(*type_).is_none())?)
+                .ok()?;
+        let listener_type = type_.as_str()?.trim_end_matches("-external");
         let message = format!(
             "spec.authentication: no listener of KafkaCluster {cluster} uses authentication type \
-             {asks_for}; change spec.authentication.type, or add such a listener to the cluster"
+             {listener_type}; change spec.authentication.type, or add such a listener to the cluster"
         );
         Some(Outcome::degraded("NoListener", message, true))
     };
@@ -135,8 +137,9 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
             );
         }
 
-        let is_open = pass.input.cluster.as_ref().is_some_and(|it| it.spec.authorization.is_none());
-        if is_open && !work.plan.made.acls.is_empty() {
+        let lacks_authorizer =
+            pass.input.cluster.as_ref().is_some_and(|cluster| cluster.spec.authorization.is_none());
+        if lacks_authorizer && !work.plan.made.acls.is_empty() {
             message +=
                 &format!("; its ACLs are not enforced until KafkaCluster {cluster} has spec.authorization");
         }
@@ -146,12 +149,12 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
         Outcome::ready(message)
     };
 
-    wrong.cloned().or_else(|| outdated::outcome(work)).or_else(without_door).unwrap_or_else(ready)
+    problem.cloned().or_else(|| outdated::outcome(work)).or_else(listener_problem).unwrap_or_else(ready)
 }
 
 /// Explains a certificate that expires with the clients CA, and so earlier than its spec requests.
 fn shortened(work: &Work<'_>, pass: &Pass<'_>) -> Option<String> {
-    work.proof().filter(|it| *it == AuthenticationType::Tls)?;
+    work.proof().filter(|type_| *type_ == AuthenticationType::Tls)?;
     let recorded = || work.known.status.certificate_not_after.as_ref()?.parse().ok();
     let not_after = work.not_after.or_else(recorded)?;
     (not_after == pass.signer.as_ref()?.current.facts.not_after).then(|| {
@@ -168,22 +171,23 @@ fn shortened(work: &Work<'_>, pass: &Pass<'_>) -> Option<String> {
 pub async fn tell_all(
     input: &Input,
     outcome: &Outcome,
-    whom: impl Fn(&Known) -> bool,
+    is_affected: impl Fn(&Known) -> bool,
     mut known: HashMap<String, &mut Known>,
     context: &Context,
 ) -> Result<(), PassError> {
     let events = AtomicUsize::new(0);
-    let staying = input.users.iter().filter(|it| it.metadata.deletion_timestamp.is_none());
-    let concerned =
-        staying.filter_map(|user| Some((user, known.remove(&user.qualified_name()).filter(|it| whom(it))?)));
-    let concerned: Vec<_> = concerned.collect();
+    let live = input.users.iter().filter(|user| user.metadata.deletion_timestamp.is_none());
+    let affected = live.filter_map(|user| {
+        Some((user, known.remove(&user.qualified_name()).filter(|entry| is_affected(entry))?))
+    });
+    let affected: Vec<_> = affected.collect();
 
-    let tell = async |(user, known): (&Arc<KafkaUser>, &mut Known)| {
+    let update_status = async |(user, known): (&Arc<KafkaUser>, &mut Known)| {
         let status = about_the_rest(user, known, outcome);
         say(context, user, known, status, outcome, &events).await
     };
-    let told: Vec<_> = stream::iter(concerned).map(tell).buffer_unordered(AT_ONCE).collect().await;
-    told.into_iter().try_for_each(|it| it.map_err(PassError::from))
+    let results: Vec<_> = stream::iter(affected).map(update_status).buffer_unordered(AT_ONCE).collect().await;
+    results.into_iter().try_for_each(|result| result.map_err(PassError::from))
 }
 
 /// Reports on terminating users why their deletion is blocked.
@@ -204,8 +208,10 @@ pub async fn tell_deleted(
     let outcome = Outcome { message, ..waiting.clone() };
 
     let events = AtomicUsize::new(0);
-    for user in input.users.iter().filter(|it| it.metadata.deletion_timestamp.is_some()) {
-        if let Some(known) = known.remove(&user.qualified_name()).filter(|it| it.is_held && !it.is_removed) {
+    for user in input.users.iter().filter(|user| user.metadata.deletion_timestamp.is_some()) {
+        if let Some(known) =
+            known.remove(&user.qualified_name()).filter(|entry| entry.is_held && !entry.is_removed)
+        {
             let status = about_the_rest(user, known, &outcome);
             say(context, user, known, status, &outcome, &events).await?;
         }
@@ -286,8 +292,9 @@ async fn say(
     let before = known.status.conditions.clone();
     write(context, user, known, status).await?;
 
-    let is_news = conditions::of(ConditionType::Ready, &before).is_none_or(|it| it.reason != outcome.reason);
-    if is_news && events.fetch_add(1, Ordering::Relaxed) < EVENTS {
+    let is_new_reason = conditions::of(ConditionType::Ready, &before)
+        .is_none_or(|condition| condition.reason != outcome.reason);
+    if is_new_reason && events.fetch_add(1, Ordering::Relaxed) < EVENTS {
         context.tell(&user.object_ref(&()), &before, outcome).await;
     }
     Ok(())

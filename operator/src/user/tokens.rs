@@ -32,8 +32,8 @@ fn owners_among(pass: &Pass<'_>, users: &BTreeSet<String>) -> BTreeSet<String> {
     // A token can be newer than the image that the reconciliation began with.
     let latest = pass.context.metadata.image(&pass.input.key);
     let tokens = &latest.as_ref().unwrap_or(&pass.image).security.tokens;
-    let owners: BTreeSet<&str> = tokens.values().map(|it| &*it.owner).collect();
-    users.iter().filter(|it| owners.contains(principal(it).as_str())).cloned().collect()
+    let owners: BTreeSet<&str> = tokens.values().map(|token| &*token.owner).collect();
+    users.iter().filter(|user| owners.contains(principal(user).as_str())).cloned().collect()
 }
 
 async fn expire_batch(pass: &Pass<'_>, owners: &BTreeSet<String>) -> Result<BTreeSet<String>, KafkaError> {
@@ -41,7 +41,7 @@ async fn expire_batch(pass: &Pass<'_>, owners: &BTreeSet<String>) -> Result<BTre
     for token in tokens.iter().take(BATCH) {
         pass.admin.expire_token(token).await?;
     }
-    Ok(tokens.into_iter().skip(BATCH).map(|it| it.owner).collect())
+    Ok(tokens.into_iter().skip(BATCH).map(|token| token.owner).collect())
 }
 
 async fn report_refusal(pass: &Pass<'_>, owners: BTreeSet<String>, error: &KafkaError) {

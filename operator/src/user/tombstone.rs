@@ -35,8 +35,8 @@ const BATCH: usize = 250;
 pub async fn owners(cluster: &ClusterKey, context: &Context) -> Result<Vec<OwnerReference>, kube::Error> {
     let api = Api::<PersistentVolumeClaim>::namespaced(context.writer.client().clone(), &cluster.namespace);
     let claims = api.list(&ListParams::default().labels(&names::cluster_selector(&cluster.name))).await?;
-    let staying = claims.iter().filter(|it| it.metadata.deletion_timestamp.is_none());
-    Ok(staying.filter_map(|it| it.owner_ref(&())).collect())
+    let staying = claims.iter().filter(|pvc| pvc.metadata.deletion_timestamp.is_none());
+    Ok(staying.filter_map(|pvc| pvc.owner_ref(&())).collect())
 }
 
 /// Records what `user` has set in its cluster. Without PVCs there is nothing left to revoke.
@@ -113,13 +113,13 @@ pub async fn remove_from_kafka<'a>(
     users: &'a [Arc<KafkaUser>],
     present: &Present<'_>,
 ) -> (Vec<&'a KafkaUser>, Option<PassError>) {
-    let mut known: Vec<_> = users.iter().map(|it| Known::of(it)).collect();
+    let mut known: Vec<_> = users.iter().map(|user| Known::of(user)).collect();
     let work = |(user, known)| Work::new(user, known, present, &pass.client_listeners, pass.input.now);
     let mut works: Vec<_> = users.iter().zip(&mut known).map(work).collect();
     changes::carry_out(&pass.admin, &mut works, pass.input.now).await;
     confirm(pass, &works).await;
-    let done = users.iter().zip(&works).filter(|(_, it)| it.goes_on()).map(|(user, _)| &**user).collect();
-    (done, works.into_iter().find_map(|it| it.failure))
+    let done = users.iter().zip(&works).filter(|(_, task)| task.goes_on()).map(|(user, _)| &**user).collect();
+    (done, works.into_iter().find_map(|task| task.failure))
 }
 
 /// Revokes users and deletes their tombstones. Those that remain stay in `tombstones`.
@@ -133,7 +133,7 @@ pub async fn revoke(
 ) -> Result<(), PassError> {
     // Kafka rejects a request that names a user twice.
     let mut usernames = BTreeSet::new();
-    let distinct = tombstones.iter().filter(|it| usernames.insert(it.username()));
+    let distinct = tombstones.iter().filter(|user| usernames.insert(user.username()));
     let batch: Vec<_> = distinct.take(BATCH).cloned().collect();
     let (revoked, failure) = remove_from_kafka(pass, &batch, present).await;
 
@@ -142,7 +142,7 @@ pub async fn revoke(
         let name = user.name_any();
         let uid = user.uid().unwrap_or_default();
         pass.context.writer.delete::<ConfigMap>(&cluster.namespace, &name, uid).await?;
-        tombstones.retain(|it| it.name_any() != name);
+        tombstones.retain(|tombstone| tombstone.name_any() != name);
         tracing::info!(
             user = user.username(),
             cluster = cluster.name,

@@ -176,16 +176,16 @@ impl Known {
 
     /// A tenant's resource owns its user's passwords and allow ACLs, even those that it did not create.
     /// Otherwise a tenant could keep an ACL by re-creating the resource without its finalizer.
-    fn apply_tenancy(&mut self, wanted: &mut Wanted, mut held: Wanted) {
-        held.acls.retain(|it| it.permission != acl::DENY);
-        held.quotas.clear();
+    fn apply_tenancy(&mut self, wanted: &mut Wanted, mut current: Wanted) {
+        current.acls.retain(|entry| entry.permission != acl::DENY);
+        current.quotas.clear();
 
         let before = &self.status.made;
-        let held = held.made();
-        let is_recorded = held.acls.iter().all(|it| before.acls.contains(it))
-            && held.passwords.iter().all(|it| before.passwords.contains(it));
+        let current = current.made();
+        let is_recorded = current.acls.iter().all(|entry| before.acls.contains(entry))
+            && current.passwords.iter().all(|type_| before.passwords.contains(type_));
         if !is_recorded {
-            self.status.made = either(before, &held);
+            self.status.made = either(before, &current);
         }
 
         if let Some(restriction) = &self.restriction {
@@ -205,7 +205,7 @@ impl Known {
 }
 
 fn has_finalizer(user: &KafkaUser) -> bool {
-    user.finalizers().iter().any(|it| it == FINALIZER)
+    user.finalizers().iter().any(|finalizer| finalizer == FINALIZER)
 }
 
 /// Whether a status records anything that a deletion must revoke.
@@ -246,12 +246,12 @@ impl<'a> Work<'a> {
             UserAction::Rename | UserAction::Forget => None,
         };
 
-        let flaw = known.restriction.as_ref().map(|it| it.outcome.clone());
+        let warning = known.restriction.as_ref().map(|restriction| restriction.outcome.clone());
         let plan = plan(&username, &wanted, &known.status.made, present);
         let stored = wanted
             .passwords
             .iter()
-            .filter_map(|it| Some((*it, present.password(&username, *it)?.clone())))
+            .filter_map(|type_| Some((*type_, present.password(&username, *type_)?.clone())))
             .collect();
         let mut digest = DefaultHasher::new();
         (user.metadata.generation, client_listeners, withheld_acls.is_some()).hash(&mut digest);
@@ -271,7 +271,7 @@ impl<'a> Work<'a> {
             replaced_not_after: None,
             secret: None,
             problem: None,
-            flaw,
+            flaw: warning,
             failure: None,
         };
         work.recall(now);
@@ -280,13 +280,13 @@ impl<'a> Work<'a> {
 
     /// Drops the planned changes if they were rejected recently, and reports that rejection again.
     fn recall(&mut self, now: Duration) {
-        let is_same = |it: &&Refused| {
-            it.generation == self.user.metadata.generation
-                && self.plan.changes.are_among(&it.changes)
-                && now.saturating_sub(it.at) < REFUSED_FOR
+        let is_same = |previous: &&Refused| {
+            previous.generation == self.user.metadata.generation
+                && self.plan.changes.are_among(&previous.changes)
+                && now.saturating_sub(previous.at) < REFUSED_FOR
         };
-        let refused = self.known.refused.as_ref().filter(is_same);
-        if let Some(outcome) = refused.map(|it| it.outcome.clone()) {
+        let rejected = self.known.refused.as_ref().filter(is_same);
+        if let Some(outcome) = rejected.map(|previous| previous.outcome.clone()) {
             self.note(outcome);
             self.plan.changes = Changes::default();
         }
@@ -301,9 +301,9 @@ impl<'a> Work<'a> {
     /// The time until the next check of the user's Secrets. `None` if it needs no Secret.
     pub fn next_look(&self, now: Duration) -> Option<Duration> {
         self.proof()?;
-        let recent = self.known.look.as_ref().filter(|look| self.is_same_as(look));
-        let lasts = |look: &SecretCheck| if look.problem.is_some() { REFUSED_FOR } else { LOOKED_FOR };
-        Some(recent.map_or(Duration::ZERO, |look| (look.at + lasts(look)).saturating_sub(now)))
+        let recent = self.known.look.as_ref().filter(|check| self.is_same_as(check));
+        let interval = |check: &SecretCheck| if check.problem.is_some() { REFUSED_FOR } else { LOOKED_FOR };
+        Some(recent.map_or(Duration::ZERO, |check| (check.at + interval(check)).saturating_sub(now)))
     }
 
     /// Whether the user's Secrets must be checked now.
@@ -312,13 +312,13 @@ impl<'a> Work<'a> {
     }
 
     /// Whether all inputs other than the Secrets themselves are unchanged since `check`.
-    pub fn is_same_as(&self, look: &SecretCheck) -> bool {
-        look.with == self.compared_with && look.salts == self.salts()
+    pub fn is_same_as(&self, check: &SecretCheck) -> bool {
+        check.with == self.compared_with && check.salts == self.salts()
     }
 
     /// The salts of the stored credentials, by mechanism code.
     pub fn salts(&self) -> BTreeMap<i8, Bytes> {
-        self.stored.values().map(|it| (it.mechanism, it.salt.clone())).collect()
+        self.stored.values().map(|credential| (credential.mechanism, credential.salt.clone())).collect()
     }
 
     /// Whether the task can continue, because it has had no blocking problem or failure.
@@ -358,8 +358,8 @@ impl<'a> Work<'a> {
     }
 
     /// Records Kafka's response to a change of the spec field `field`.
-    pub fn take(&mut self, field: &str, answer: Result<(), KafkaError>, now: Duration) {
-        match answer {
+    pub fn take(&mut self, field: &str, response: Result<(), KafkaError>, now: Duration) {
+        match response {
             Ok(()) => {}
             Err(error) => match judge(field, &error) {
                 Some(outcome) => self.refused(outcome, now),
@@ -372,7 +372,8 @@ impl<'a> Work<'a> {
     pub fn status(&self, outcome: &Outcome, secret: Option<String>, at: Timestamp) -> KafkaUserStatus {
         let is_done = self.goes_on() && self.flaw.is_none();
         let previous = &self.known.status;
-        let not_after = self.not_after.map(|it| it.to_string()).or(previous.certificate_not_after.clone());
+        let not_after =
+            self.not_after.map(|time| time.to_string()).or(previous.certificate_not_after.clone());
 
         KafkaUserStatus {
             observed_generation: self.user.metadata.generation,

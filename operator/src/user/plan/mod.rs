@@ -64,8 +64,8 @@ impl Changes {
     pub fn are_among(&self, others: &Self) -> bool {
         self.create.is_subset(&others.create)
             && self.delete.is_subset(&others.delete)
-            && self.quotas.iter().all(|it| others.quotas.contains(it))
-            && self.remove_passwords.iter().all(|it| others.remove_passwords.contains(it))
+            && self.quotas.iter().all(|change| others.quotas.contains(change))
+            && self.remove_passwords.iter().all(|type_| others.remove_passwords.contains(type_))
     }
 }
 
@@ -107,29 +107,32 @@ impl<'a> Present<'a> {
         let quotas = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE];
         Wanted {
             acls: self.acls.get(principal(username).as_str()).cloned().unwrap_or_default(),
-            passwords: passwords.into_iter().filter(|it| self.password(username, *it).is_some()).collect(),
+            passwords: passwords
+                .into_iter()
+                .filter(|type_| self.password(username, *type_).is_some())
+                .collect(),
             quotas: quotas.into_iter().filter_map(|key| Some((key, self.quota(username, key)?))).collect(),
         }
     }
 
     /// Whether a user has exactly this ACL.
     pub fn has_acl(&self, username: &str, entry: &AclEntry) -> bool {
-        self.acls.get(principal(username).as_str()).is_some_and(|it| it.contains(entry))
+        self.acls.get(principal(username).as_str()).is_some_and(|acls| acls.contains(entry))
     }
 
     /// Whether a user has a password or an allow ACL.
     pub fn has_access(&self, username: &str) -> bool {
-        let held = self.held(username);
-        !held.passwords.is_empty() || allows_any(&held.acls)
+        let current = self.held(username);
+        !current.passwords.is_empty() || allows_any(&current.acls)
     }
 
     /// All users that have a password, an allow ACL or a delegation token.
     pub fn usernames(&self) -> BTreeSet<&str> {
         let security = &self.image.security;
         let allowed = self.acls.iter().filter(|(_, acls)| allows_any(acls)).map(|(principal, _)| *principal);
-        let principals = allowed.chain(security.tokens.values().map(|it| &*it.owner));
-        let with_password = security.scram.values().map(|it| &*it.name);
-        principals.filter_map(|it| it.strip_prefix("User:")).chain(with_password).collect()
+        let principals = allowed.chain(security.tokens.values().map(|token| &*token.owner));
+        let with_password = security.scram.values().map(|credential| &*credential.name);
+        principals.filter_map(|principal| principal.strip_prefix("User:")).chain(with_password).collect()
     }
 
     /// The time that the cluster was restored to, in Unix milliseconds.
@@ -144,16 +147,21 @@ impl<'a> Present<'a> {
 }
 
 fn allows_any(acls: &Entries) -> bool {
-    acls.iter().any(|it| it.permission != acl::DENY)
+    acls.iter().any(|entry| entry.permission != acl::DENY)
 }
 
 impl Wanted {
     /// The desired state from the resource's spec.
     pub fn of(user: &KafkaUser) -> Self {
-        let type_ = user.spec.authentication.as_ref().map(|it| it.type_);
+        let type_ = user.spec.authentication.as_ref().map(|auth| auth.type_);
         Self {
-            acls: user.spec.authorization.as_ref().map(|it| acl::wanted(&it.acls)).unwrap_or_default(),
-            passwords: type_.filter(|it| Mechanism::of(*it).is_some()).into_iter().collect(),
+            acls: user
+                .spec
+                .authorization
+                .as_ref()
+                .map(|authorization| acl::wanted(&authorization.acls))
+                .unwrap_or_default(),
+            passwords: type_.filter(|type_| Mechanism::of(*type_).is_some()).into_iter().collect(),
             quotas: quotas(&user.spec.quotas),
         }
     }
@@ -168,11 +176,11 @@ impl Wanted {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "Kafka has quotas as such numbers")]
+#[expect(clippy::cast_precision_loss, reason = "Kafka stores quotas as doubles")]
 fn quotas(quotas: &Quotas) -> BTreeMap<&'static str, f64> {
     let all = [
-        (PRODUCER_BYTE_RATE, quotas.producer_byte_rate.map(|it| it as f64)),
-        (CONSUMER_BYTE_RATE, quotas.consumer_byte_rate.map(|it| it as f64)),
+        (PRODUCER_BYTE_RATE, quotas.producer_byte_rate.map(|rate| rate as f64)),
+        (CONSUMER_BYTE_RATE, quotas.consumer_byte_rate.map(|rate| rate as f64)),
         (REQUEST_PERCENTAGE, quotas.request_percentage),
         (CONTROLLER_MUTATION_RATE, quotas.controller_mutation_rate),
     ];
@@ -180,34 +188,38 @@ fn quotas(quotas: &Quotas) -> BTreeMap<&'static str, f64> {
 }
 
 /// Compares the desired and actual state of a user. `managed` is the resource's current `status.made`.
-pub fn plan(username: &str, wanted: &Wanted, made: &Made, present: &Present<'_>) -> Plan {
+pub fn plan(username: &str, wanted: &Wanted, managed: &Made, present: &Present<'_>) -> Plan {
     let none = Entries::new();
-    let there = present.acls.get(principal(username).as_str()).unwrap_or(&none);
-    let own: Entries = made.acls.iter().filter_map(|text| acl::parse(text)).collect();
+    let current = present.acls.get(principal(username).as_str()).unwrap_or(&none);
+    let own: Entries = managed.acls.iter().filter_map(|text| acl::parse(text)).collect();
 
     let differs = |(key, value): &(&&'static str, &f64)| present.quota(username, key) != Some(**value);
     let set = wanted.quotas.iter().filter(differs).map(|(key, value)| ((*key).to_owned(), Some(*value)));
-    let is_left =
+    let is_obsolete =
         |key: &&String| !wanted.quotas.contains_key(key.as_str()) && present.quota(username, key).is_some();
-    let unset = made.quotas.iter().filter(is_left).map(|key| (key.clone(), None));
+    let unset = managed.quotas.iter().filter(is_obsolete).map(|key| (key.clone(), None));
 
-    let is_unwanted = |it: &&AuthenticationType| {
-        !wanted.passwords.contains(it) && present.password(username, **it).is_some()
+    let is_unwanted = |type_: &&AuthenticationType| {
+        !wanted.passwords.contains(type_) && present.password(username, **type_).is_some()
     };
 
     Plan {
         changes: Changes {
-            create: wanted.acls.difference(there).cloned().collect(),
-            delete: there
+            create: wanted.acls.difference(current).cloned().collect(),
+            delete: current
                 .iter()
-                .filter(|it| own.contains(it) && !wanted.acls.contains(it))
+                .filter(|entry| own.contains(entry) && !wanted.acls.contains(entry))
                 .cloned()
                 .collect(),
             quotas: set.chain(unset).collect(),
-            remove_passwords: made.passwords.iter().filter(is_unwanted).copied().collect(),
+            remove_passwords: managed.passwords.iter().filter(is_unwanted).copied().collect(),
         },
         made: wanted.made(),
-        others: there.iter().filter(|it| !own.contains(it) && !wanted.acls.contains(it)).cloned().collect(),
+        others: current
+            .iter()
+            .filter(|entry| !own.contains(entry) && !wanted.acls.contains(entry))
+            .cloned()
+            .collect(),
     }
 }
 

@@ -51,8 +51,8 @@ impl World {
         self.apply(MetadataRecord::UserScramCredential(record));
     }
 
-    fn plan(&self, username: &str, wanted: &Wanted, made: &Made) -> Plan {
-        plan(username, wanted, made, &Present::new(&self.image))
+    fn plan(&self, username: &str, wanted: &Wanted, managed: &Made) -> Plan {
+        plan(username, wanted, managed, &Present::new(&self.image))
     }
 }
 
@@ -78,7 +78,7 @@ fn reader() -> Wanted {
 }
 
 #[test]
-fn a_new_user_gets_all_and_then_nothing_is_left_to_do() {
+fn plans_everything_for_a_new_user_and_nothing_once_applied() {
     let mut world = World::default();
     let first = world.plan("ada", &reader(), &Made::default());
     assert_eq!(texts(&first.changes.create), [READ]);
@@ -95,7 +95,7 @@ fn a_new_user_gets_all_and_then_nothing_is_left_to_do() {
 }
 
 #[test]
-fn only_what_the_resource_has_made_is_taken_away() {
+fn deletes_only_managed_acls_and_quotas() {
     let mut world = World::default();
     for entry in [READ, WRITE, BY_HAND] {
         world.add("ada", entry);
@@ -103,23 +103,23 @@ fn only_what_the_resource_has_made_is_taken_away() {
     world.add("eve", WRITE);
     world.set_quota("ada", "producer_byte_rate", 1024.0);
     world.set_quota("ada", "consumer_byte_rate", 1.0);
-    let made = Made {
+    let managed = Made {
         acls: vec![READ.to_owned(), WRITE.to_owned(), "nonsense".to_owned()],
         quotas: vec!["producer_byte_rate".to_owned(), "request_percentage".to_owned()],
         ..Made::default()
     };
 
-    let less = world.plan("ada", &Wanted { quotas: BTreeMap::new(), ..reader() }, &made);
-    assert_eq!(texts(&less.changes.delete), [WRITE]);
-    assert_eq!(texts(&less.others), [BY_HAND]);
-    assert_eq!(less.changes.quotas, [("producer_byte_rate".to_owned(), None)]);
+    let reduced = world.plan("ada", &Wanted { quotas: BTreeMap::new(), ..reader() }, &managed);
+    assert_eq!(texts(&reduced.changes.delete), [WRITE]);
+    assert_eq!(texts(&reduced.others), [BY_HAND]);
+    assert_eq!(reduced.changes.quotas, [("producer_byte_rate".to_owned(), None)]);
 
-    let gone = world.plan("ada", &Wanted::default(), &made).changes;
-    assert_eq!(texts(&gone.delete), [READ, WRITE]);
+    let deleted = world.plan("ada", &Wanted::default(), &managed).changes;
+    assert_eq!(texts(&deleted.delete), [READ, WRITE]);
 }
 
 #[test]
-fn what_is_there_and_asked_for_counts_as_made() {
+fn adopts_an_existing_acl_that_matches_the_spec() {
     let mut world = World::default();
     world.add("ada", READ);
 
@@ -129,15 +129,15 @@ fn what_is_there_and_asked_for_counts_as_made() {
 }
 
 #[test]
-fn a_password_goes_when_another_mechanism_is_asked_for() {
+fn changing_the_mechanism_removes_the_previous_credential() {
     use AuthenticationType::{ScramSha256, ScramSha512};
     let mut world = World::default();
     world.set_password("ada", 1);
 
-    let by_hand = world.plan("ada", &reader(), &Made::default());
-    assert_eq!(by_hand.changes.remove_passwords, [], "somebody else's");
+    let unmanaged = world.plan("ada", &reader(), &Made::default());
+    assert_eq!(unmanaged.changes.remove_passwords, [], "the credential is unmanaged");
 
-    let made = Made { passwords: vec![ScramSha256, ScramSha512], ..Made::default() };
-    assert_eq!(world.plan("ada", &reader(), &made).changes.remove_passwords, [ScramSha256]);
-    assert_eq!(world.plan("ada", &Wanted::default(), &made).changes.remove_passwords, [ScramSha256]);
+    let managed = Made { passwords: vec![ScramSha256, ScramSha512], ..Made::default() };
+    assert_eq!(world.plan("ada", &reader(), &managed).changes.remove_passwords, [ScramSha256]);
+    assert_eq!(world.plan("ada", &Wanted::default(), &managed).changes.remove_passwords, [ScramSha256]);
 }

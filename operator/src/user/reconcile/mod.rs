@@ -97,7 +97,7 @@ pub struct Input {
 impl Input {
     /// The cluster, unless it is gone or terminating.
     pub fn live_cluster(&self) -> Option<&KafkaCluster> {
-        self.cluster.as_ref().filter(|it| it.metadata.deletion_timestamp.is_none())
+        self.cluster.as_ref().filter(|cluster| cluster.metadata.deletion_timestamp.is_none())
     }
 
     /// The same cluster with other resources.
@@ -176,8 +176,8 @@ struct KnownUsers(HashMap<String, Known>);
 
 impl KnownUsers {
     fn keep_only(&mut self, users: &[Arc<KafkaUser>]) {
-        let there: BTreeSet<_> = users.iter().map(|it| it.qualified_name()).collect();
-        self.0.retain(|name, _| there.contains(name));
+        let existing: BTreeSet<_> = users.iter().map(|user| user.qualified_name()).collect();
+        self.0.retain(|name, _| existing.contains(name));
     }
 
     /// Refreshes the entries of `users`, and returns all entries.
@@ -204,11 +204,11 @@ pub async fn pass(
     memory: &mut Memory,
     context: &Context,
 ) -> Result<Option<Duration>, PassError> {
-    memory.users.0.values_mut().for_each(|it| it.is_reported = false);
+    memory.users.0.values_mut().for_each(|entry| entry.is_reported = false);
 
     // A failure in these steps blocks only its own users.
     let recorded = memory.record_removed(input, context).await;
-    let users = input.users.iter().filter(|it| !memory.removed.contains(&it.qualified_name()));
+    let users = input.users.iter().filter(|user| !memory.removed.contains(&user.qualified_name()));
     let input = &input.with_users(users.cloned().collect());
     memory.users.keep_only(&input.users);
 
@@ -218,11 +218,11 @@ pub async fn pass(
 
     let restored = finalizer::restore_finalizers(&input.users, memory.users.of(&input.users), context).await;
     let revoked = memory.revoke(input, context).await;
-    let again = reconcile_users(input, memory, context).await?;
+    let requeue_after = reconcile_users(input, memory, context).await?;
 
     recorded.and(admitted).and(restored)?;
     let remaining = (!memory.removed.is_empty()).then_some(CHANGING);
-    Ok(again.into_iter().chain(revoked?).chain(remaining).min())
+    Ok(requeue_after.into_iter().chain(revoked?).chain(remaining).min())
 }
 
 async fn reconcile_users(
@@ -245,7 +245,8 @@ async fn reconcile_users(
     }
 
     let image = context.metadata.image(&input.key);
-    let has_owners = image.as_ref().is_some_and(|it| !OwnerRecords::read(OwnedKind::User, it).is_empty());
+    let has_owners =
+        image.as_ref().is_some_and(|image| !OwnerRecords::read(OwnedKind::User, image).is_empty());
     let has_no_users = input.users.is_empty() && !memory.tenants.has_work() && !has_owners;
     if has_no_users && memory.tombstones(&input.key, context).await?.is_empty() {
         return Ok(None);
@@ -255,8 +256,8 @@ async fn reconcile_users(
     let is_paused = cluster.is_hibernated();
     let is_restoring = image.as_ref().is_some_and(|image| ownership::is_restoring(cluster, image));
     if is_paused || is_restoring || !(is_ready(cluster) || is_in_use) {
-        let what = if is_paused { "is hibernated" } else { "is not ready yet" };
-        let outcome = input.key.not_ready(what);
+        let problem = if is_paused { "is hibernated" } else { "is not ready yet" };
+        let outcome = input.key.not_ready(problem);
         status::tell_deleted(input, &outcome, memory.users.of(&input.users), context).await?;
         return tell_all(input, &outcome, is_new, memory.users.of(&input.users), context)
             .await
@@ -279,8 +280,8 @@ async fn signer(
     secret: &mut Option<Secret>,
     context: &Context,
 ) -> Result<Option<CertificateAuthority>, kube::Error> {
-    let type_ = |it: &KafkaUser| it.spec.authentication.as_ref().map(|it| it.type_);
-    if !input.users.iter().any(|it| type_(it) == Some(AuthenticationType::Tls)) {
+    let type_ = |user: &KafkaUser| user.spec.authentication.as_ref().map(|auth| auth.type_);
+    if !input.users.iter().any(|user| type_(user) == Some(AuthenticationType::Tls)) {
         return Ok(None);
     }
 
@@ -331,7 +332,7 @@ impl Pass<'_> {
             return Ok(Some(Duration::ZERO));
         }
 
-        let mut unrevoked: BTreeSet<_> = tombstones.iter().map(|it| it.username()).collect();
+        let mut unrevoked: BTreeSet<_> = tombstones.iter().map(|user| user.username()).collect();
         let revoked = memory.tenants.revoke(self, &present).await;
         if matches!(revoked, Ok(true)) {
             return Ok(Some(Duration::ZERO));
@@ -339,18 +340,21 @@ impl Pass<'_> {
         unrevoked.extend(memory.tenants.unrevoked().cloned());
 
         let mut known = memory.users.of(&self.input.users);
-        let is_leaving = |it: &&Arc<KafkaUser>| it.metadata.deletion_timestamp.is_some();
-        let (leaving, staying): (Vec<_>, Vec<_>) = self.input.users.iter().partition(is_leaving);
-        if !leaving.is_empty() && finalizer::go_with_others(&self.input.key.namespace, self.context).await? {
+        let is_terminating = |user: &&Arc<KafkaUser>| user.metadata.deletion_timestamp.is_some();
+        let (terminating, live): (Vec<_>, Vec<_>) = self.input.users.iter().partition(is_terminating);
+        if !terminating.is_empty()
+            && finalizer::go_with_others(&self.input.key.namespace, self.context).await?
+        {
             finalizer::let_go(&self.input.users, &mut known, self.context).await?;
             return Ok(None);
         }
 
-        let claims = self.record_owners(staying, &mut memory.tenants, &present).await?;
-        self.spare_owners(&leaving, &claims.owners, &mut known);
-        let (mut works, has_more) = self.works(&leaving, &claims.owners, &mut known, &present);
-        let waits = |it: &Work<'_>| unrevoked.contains(&it.username) || revocation::is_due(it.user, it.known);
-        works.retain(|it| it.action != UserAction::Settle || !waits(it));
+        let claims = self.record_owners(live, &mut memory.tenants, &present).await?;
+        self.spare_owners(&terminating, &claims.owners, &mut known);
+        let (mut works, has_more) = self.works(&terminating, &claims.owners, &mut known, &present);
+        let waits =
+            |task: &Work<'_>| unrevoked.contains(&task.username) || revocation::is_due(task.user, task.known);
+        works.retain(|task| task.action != UserAction::Settle || !waits(task));
 
         look::carry_out(self, &mut works).await;
         revocation::record_replaced(self, &mut works).await;
@@ -366,8 +370,8 @@ impl Pass<'_> {
         status::tell(self, &mut works).await;
         status::tell_conflicts(self, &claims.rejected, known).await?;
 
-        let again = again(&works, has_more, self.input.now);
-        works.into_iter().find_map(|it| it.failure).or(revoked.err()).map_or(Ok(again), Err)
+        let requeue_after = again(&works, has_more, self.input.now);
+        works.into_iter().find_map(|task| task.failure).or(revoked.err()).map_or(Ok(requeue_after), Err)
     }
 
     /// Decides which resource owns each user, and records contested names before anything is changed.
@@ -396,22 +400,24 @@ impl Pass<'_> {
     /// cluster that ran before a restore.
     fn spare_owners(
         &self,
-        leaving: &[&Arc<KafkaUser>],
+        terminating: &[&Arc<KafkaUser>],
         owners: &[&Arc<KafkaUser>],
         known: &mut HashMap<String, &mut Known>,
     ) {
         let records = OwnerRecords::read(OwnedKind::User, &self.image);
-        for user in leaving {
+        for user in terminating {
             let Some(recorded) = records.owner(&user.username()) else { continue };
-            let Some(owner) = owners.iter().find(|it| it.qualified_name() == recorded) else { continue };
+            let Some(owner) = owners.iter().find(|owner| owner.qualified_name() == recorded) else {
+                continue;
+            };
             let Some(known) = known.get_mut(&user.qualified_name()) else { continue };
 
             let needed = Wanted::of(owner).made();
-            let made = &mut known.status.made;
-            made.acls.retain(|it| !needed.acls.contains(it));
-            made.quotas.retain(|it| !needed.quotas.contains(it));
+            let managed = &mut known.status.made;
+            managed.acls.retain(|acl| !needed.acls.contains(acl));
+            managed.quotas.retain(|quota| !needed.quotas.contains(quota));
             if !needed.passwords.is_empty() {
-                made.passwords.clear();
+                managed.passwords.clear();
             }
         }
     }
@@ -420,13 +426,13 @@ impl Pass<'_> {
     /// deferred.
     fn works<'a>(
         &self,
-        leaving: &[&'a Arc<KafkaUser>],
+        terminating: &[&'a Arc<KafkaUser>],
         owners: &[&'a Arc<KafkaUser>],
         known: &mut HashMap<String, &'a mut Known>,
         present: &Present<'_>,
     ) -> (Vec<Work<'a>>, bool) {
         let now = self.input.now;
-        let all = leaving.iter().chain(owners).copied();
+        let all = terminating.iter().chain(owners).copied();
         let mut works: Vec<_> = all
             .filter_map(|user| {
                 Some(Work::new(
@@ -440,34 +446,38 @@ impl Pass<'_> {
             .collect();
         look::skip_unchanged(self, &mut works);
 
-        let forgotten: BTreeSet<_> =
-            works.iter().filter(|it| it.action != UserAction::Settle).map(|it| it.username.clone()).collect();
+        let being_removed: BTreeSet<_> = works
+            .iter()
+            .filter(|task| task.action != UserAction::Settle)
+            .map(|task| task.username.clone())
+            .collect();
         let mut due = 0;
-        let mut left = false;
-        works.retain(|it| {
+        let mut has_more = false;
+        works.retain(|task| {
             // A resource that takes over a username waits until the previous owner is cleaned up.
-            let waits = it.action == UserAction::Settle && forgotten.contains(&it.username);
-            let is_due = it.action != UserAction::Settle || it.changes_kafka() || it.is_due_for_a_look(now);
+            let waits = task.action == UserAction::Settle && being_removed.contains(&task.username);
+            let is_due =
+                task.action != UserAction::Settle || task.changes_kafka() || task.is_due_for_a_look(now);
             due += usize::from(is_due);
-            let is_taken = !waits && (!is_due || due <= AT_ONCE);
-            left |= !is_taken;
-            is_taken
+            let is_selected = !waits && (!is_due || due <= AT_ONCE);
+            has_more |= !is_selected;
+            is_selected
         });
-        (works, left)
+        (works, has_more)
     }
 }
 
 /// The delay until the next reconciliation. It is zero if work was deferred.
 fn again(works: &[Work<'_>], has_more: bool, now: Duration) -> Option<Duration> {
-    if has_more || works.iter().any(|it| it.action == UserAction::Rename) {
+    if has_more || works.iter().any(|task| task.action == UserAction::Rename) {
         return Some(Duration::ZERO);
     }
 
-    let is_refused = works.iter().any(|it| it.problem.is_some() || it.flaw.is_some());
+    let has_problems = works.iter().any(|task| task.problem.is_some() || task.flaw.is_some());
     // Ignore zero delays. A Secret that was just checked only appears due because its new password is not in
     // the metadata yet.
-    let looks = works.iter().filter_map(|it| it.next_look(now)).filter(|it| !it.is_zero());
-    looks.chain(is_refused.then_some(REFUSED_FOR)).min()
+    let checks = works.iter().filter_map(|task| task.next_look(now)).filter(|delay| !delay.is_zero());
+    checks.chain(has_problems.then_some(REFUSED_FOR)).min()
 }
 
 /// Reports `error` in the status of waiting users, if reconciliation has been failing for long enough.

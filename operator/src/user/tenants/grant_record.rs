@@ -35,17 +35,17 @@ impl GrantRecord {
     /// The record once `grants` are in effect. A prefix without a known owner stays as it is.
     pub fn follow(&self, grants: &Grants) -> Self {
         let mut granted: BTreeSet<_> =
-            self.granted.iter().filter(|it| grants.is_undecided(&it.prefix)).cloned().collect();
+            self.granted.iter().filter(|grant| grants.is_undecided(&grant.prefix)).cloned().collect();
         for tenant in grants.tenants() {
             let grant = |namespace| NamespaceGrant { prefix: tenant.spec.prefix.clone(), namespace };
             granted.extend(tenant.spec.namespaces.iter().cloned().map(grant));
         }
         let withdrawn: BTreeSet<_> =
-            self.granted.union(&self.withdrawn).filter(|it| !granted.contains(*it)).cloned().collect();
+            self.granted.union(&self.withdrawn).filter(|grant| !granted.contains(*grant)).cloned().collect();
 
         // A team that receives an ended prefix does not keep the previous team's users alive.
-        let previous = self.granted.iter().filter(|it| !self.ended.contains(&it.prefix));
-        let mut ended: BTreeSet<_> = withdrawn.iter().map(|it| it.prefix.clone()).collect();
+        let previous = self.granted.iter().filter(|grant| !self.ended.contains(&grant.prefix));
+        let mut ended: BTreeSet<_> = withdrawn.iter().map(|grant| grant.prefix.clone()).collect();
         for grant in previous.chain(&self.withdrawn) {
             if granted.contains(grant) || grants.find(&grant.namespace, &grant.prefix).is_some() {
                 ended.remove(&grant.prefix);
@@ -69,9 +69,9 @@ impl GrantRecord {
 
     /// Whether a namespace that has lost `prefix` has a longer one that still covers `name`.
     fn is_narrowed_to(&self, prefix: &str, name: &str) -> bool {
-        self.granted.iter().filter(|it| name.starts_with(&it.prefix)).any(|it| {
+        self.granted.iter().filter(|grant| name.starts_with(&grant.prefix)).any(|grant| {
             self.withdrawn
-                .contains(&NamespaceGrant { prefix: prefix.to_owned(), namespace: it.namespace.clone() })
+                .contains(&NamespaceGrant { prefix: prefix.to_owned(), namespace: grant.namespace.clone() })
         })
     }
 }

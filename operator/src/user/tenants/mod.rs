@@ -77,8 +77,8 @@ impl TenantUsers {
 
     /// Whether [`Self::revoke`] has anything to do even if no user was admitted.
     pub fn has_work(&self) -> bool {
-        let has_withdrawals = self.record.as_ref().is_some_and(|it| !it.grants.withdrawn.is_empty());
-        let has_forbidden = self.plan.as_ref().is_some_and(|it| !it.forbidden.is_empty());
+        let has_withdrawals = self.record.as_ref().is_some_and(|record| !record.grants.withdrawn.is_empty());
+        let has_forbidden = self.plan.as_ref().is_some_and(|plan| !plan.forbidden.is_empty());
         has_withdrawals
             || has_forbidden
             || self.unrevoked().next().is_some()
@@ -87,7 +87,7 @@ impl TenantUsers {
 
     /// The user names that no resource may use until they are revoked.
     pub fn unrevoked(&self) -> impl Iterator<Item = &String> {
-        self.plan.iter().flat_map(|it| it.stale.union(&it.token_owners))
+        self.plan.iter().flat_map(|plan| plan.stale.union(&plan.token_owners))
     }
 
     /// Returns the users that take the ordinary steps, and finishes the others. A failure affects no user of
@@ -100,11 +100,11 @@ impl TenantUsers {
         context: &Context,
     ) -> (Vec<Arc<KafkaUser>>, Result<(), PassError>) {
         let (tenants, mut admitted): (Vec<_>, Vec<_>) =
-            input.users.iter().cloned().partition(|it| it.is_of_tenant());
+            input.users.iter().cloned().partition(|user| user.is_of_tenant());
         // A restore brings another record, and no reconciliation may have seen the cluster absent.
         let cluster_uid = input.live_cluster().and_then(ResourceExt::uid);
         let record = self.record.take().filter(|_| cluster_uid.is_some() && cluster_uid == self.cluster_uid);
-        let claimed = tenants.iter().map(|it| it.username()).collect();
+        let claimed = tenants.iter().map(|user| user.username()).collect();
         *self = Self { record, cluster_uid, claimed, ..Self::default() };
 
         let verdicts = match self.judge(input, clients_ca, context).await {
@@ -117,9 +117,11 @@ impl TenantUsers {
         for user in tenants {
             let name = user.qualified_name();
             let Some(known) = known.remove(&name) else { continue };
-            known.has_recorded_certificate =
-                self.record.as_ref().is_some_and(|it| it.users.has_certificate(&revocation::subject(&user)));
-            let done = match verdicts.as_ref().map(|it| it.get(&name)) {
+            known.has_recorded_certificate = self
+                .record
+                .as_ref()
+                .is_some_and(|record| record.users.has_certificate(&revocation::subject(&user)));
+            let done = match verdicts.as_ref().map(|verdicts| verdicts.get(&name)) {
                 _ if user.metadata.deletion_timestamp.is_some() => {
                     self.release(&user, known, input, verdicts.as_ref().err(), context).await
                 }
@@ -160,7 +162,8 @@ impl TenantUsers {
             context.tenants.set_unmanaged_users(key, BTreeMap::new());
             return Ok(Ok(BTreeMap::new()));
         }
-        let Some(image) = context.metadata.image(key).filter(|it| !ownership::is_restoring(cluster, it))
+        let Some(image) =
+            context.metadata.image(key).filter(|image| !ownership::is_restoring(cluster, image))
         else {
             return Ok(Err(key.not_ready("is not ready yet")));
         };
@@ -188,7 +191,7 @@ impl TenantUsers {
         context: &Context,
     ) -> Result<Option<Outcome>, PassError> {
         // `restore cluster` can change the record while the KafkaCluster waits for its CAs.
-        self.record.take_if(|it| !it.is_empty() && it.grants.cluster != view.cluster_uid);
+        self.record.take_if(|record| !record.is_empty() && record.grants.cluster != view.cluster_uid);
 
         let key = view.key;
         let record = self.record(key, context).await?;
@@ -240,7 +243,7 @@ impl TenantUsers {
             revoked,
         };
         let staying: Vec<_> =
-            view.users.iter().copied().filter(|it| it.metadata.deletion_timestamp.is_none()).collect();
+            view.users.iter().copied().filter(|user| user.metadata.deletion_timestamp.is_none()).collect();
         let mut owners = OwnerRecords::read(OwnedKind::User, view.image);
         let (verdicts, counts) = admission.judge(&staying, &mut owners);
 
@@ -250,7 +253,7 @@ impl TenantUsers {
             users: &view.users,
             protected: &view.protected,
         };
-        let plan = survey.plan(&record.grants, |it| context.tenants.is_watched(it));
+        let plan = survey.plan(&record.grants, |namespace| context.tenants.is_watched(namespace));
         context.tenants.set_user_counts(view.key, counts);
         context.tenants.set_unmanaged_users(view.key, survey.unmanaged(&plan));
 
@@ -279,7 +282,12 @@ impl TenantUsers {
         if input.live_cluster().is_none() && !finalizer::go_with_others(&input.key.namespace, context).await?
         {
             let mark = |record: &mut TenantRecord| {
-                record.users.0.values_mut().filter(|it| it.resource == name).for_each(|it| it.deleted = true);
+                record
+                    .users
+                    .0
+                    .values_mut()
+                    .filter(|entry| entry.resource == name)
+                    .for_each(|entry| entry.deleted = true);
             };
             self.update(&input.key, mark, context).await?;
         }
@@ -287,8 +295,10 @@ impl TenantUsers {
             return finalizer::release(user, known, context).await;
         }
 
-        let is_unrecorded =
-            self.record.as_ref().is_some_and(|it| it.users.0.values().all(|it| it.resource != name));
+        let is_unrecorded = self
+            .record
+            .as_ref()
+            .is_some_and(|record| record.users.0.values().all(|entry| entry.resource != name));
         if is_unrecorded || input.live_cluster().is_none() {
             if self.may_keep_access(&name, known) && !Bug::RestoredUserForgotten.is_injected() {
                 recovery::note_deleted(user, &known.status, &input.key, context).await?;
@@ -304,7 +314,8 @@ impl TenantUsers {
 
     /// Whether a deleted resource's user may have access although the record cannot revoke it.
     fn may_keep_access(&self, resource: &str, known: &Known) -> bool {
-        has_credentials(&known.status) && self.plan.as_ref().is_none_or(|it| it.unrecorded.contains(resource))
+        has_credentials(&known.status)
+            && self.plan.as_ref().is_none_or(|plan| plan.unrecorded.contains(resource))
     }
 
     /// Records the users that are about to get access or a certificate. If that fails, they get nothing.
@@ -312,9 +323,10 @@ impl TenantUsers {
         let cluster = pass.input.cluster.as_ref().and_then(ResourceExt::uid).unwrap_or_default();
         let mut changed = BTreeMap::new();
         let mut lost = Vec::new();
-        for work in works.iter().filter(|it| it.user.is_of_tenant() && it.action == UserAction::Settle) {
-            let old = self.record.as_ref().and_then(|it| it.users.0.get(&work.username));
-            if old.is_none_or(|it| it.cluster != cluster) {
+        for work in works.iter().filter(|task| task.user.is_of_tenant() && task.action == UserAction::Settle)
+        {
+            let old = self.record.as_ref().and_then(|record| record.users.0.get(&work.username));
+            if old.is_none_or(|entry| entry.cluster != cluster) {
                 lost.extend(revocation::lost_entry(pass, work));
             }
             let new = RecordedUser {
@@ -323,7 +335,7 @@ impl TenantUsers {
                 cluster: cluster.clone(),
                 deleted: false,
                 deleted_at: None,
-                expires: old.and_then(|it| it.expires).max(work.not_after.map(|it| it.as_second())),
+                expires: old.and_then(|entry| entry.expires).max(work.not_after.map(|time| time.as_second())),
             };
             changed.extend((old != Some(&new)).then(|| (work.username.clone(), new)));
         }
@@ -333,7 +345,7 @@ impl TenantUsers {
 
         let add = |record: &mut TenantRecord| {
             for (name, new) in &changed {
-                let expires = record.users.0.get(name).and_then(|it| it.expires).max(new.expires);
+                let expires = record.users.0.get(name).and_then(|entry| entry.expires).max(new.expires);
                 record.users.0.insert(name.clone(), RecordedUser { expires, ..new.clone() });
             }
         };
@@ -342,7 +354,7 @@ impl TenantUsers {
             recorded = self.update(&pass.input.key, add, pass.context).await;
         }
         if let Err(error) = recorded {
-            for work in works.iter_mut().filter(|it| changed.contains_key(&it.username)) {
+            for work in works.iter_mut().filter(|task| changed.contains_key(&task.username)) {
                 work.failed(PassError::TenantRecord(error.to_string()));
             }
         }
@@ -445,7 +457,7 @@ impl TenantUsers {
 
 /// Whether a `KafkaUser`'s certificate can have this subject.
 fn could_be_issued(username: &str) -> bool {
-    let is_valid = |it: char| it.is_ascii_alphanumeric() || "._@-".contains(it);
+    let is_valid = |character: char| character.is_ascii_alphanumeric() || "._@-".contains(character);
     username.strip_prefix("CN=").is_some_and(|name| name.chars().all(is_valid))
 }
 
@@ -459,20 +471,20 @@ fn stand_in(
     let mut held = present.held(name);
     // A user that was set up by hand may still authenticate in another way, so its restrictions stay.
     if !record.0.contains_key(name) {
-        held.acls.retain(|it| it.permission != acl::DENY);
+        held.acls.retain(|entry| entry.permission != acl::DENY);
         held.quotas.clear();
     }
     Arc::new(tombstone::deleted_user(&key.name, name, held.made()))
 }
 
 async fn delete_forbidden(pass: &Pass<'_>, forbidden: &[ForbiddenAcls]) -> Result<(), PassError> {
-    let principals: Vec<_> = forbidden.iter().map(|it| principal(&it.username)).collect();
+    let principals: Vec<_> = forbidden.iter().map(|user| principal(&user.username)).collect();
     let mut acls = Vec::new();
     for (user, principal) in forbidden.iter().zip(&principals) {
         acls.extend(user.entries.iter().map(|entry| (principal.as_str(), entry)));
     }
     for batch in acls.chunks(BATCH) {
-        pass.admin.delete_acls(batch).await?.into_iter().try_for_each(|it| it)?;
+        pass.admin.delete_acls(batch).await?.into_iter().try_for_each(|result| result)?;
     }
 
     for (index, user) in forbidden.iter().enumerate() {

@@ -54,10 +54,10 @@ impl TenantSurvey<'_> {
     /// Decides what to revoke. `is_watched` says whether the operator sees a namespace's resources.
     pub fn plan(&self, grants: &GrantRecord, is_watched: impl Fn(&str) -> bool) -> RevocationPlan {
         let UserAdmission { record, present, .. } = self.admission;
-        let backed: Vec<_> = self.accepted().filter(|it| self.admission.has_access(it)).collect();
-        let mut forbidden: Vec<_> = backed.iter().filter_map(|it| self.forbidden(it)).collect();
+        let backed: Vec<_> = self.accepted().filter(|user| self.admission.has_access(user)).collect();
+        let mut forbidden: Vec<_> = backed.iter().filter_map(|user| self.forbidden(user)).collect();
         if grants.is_restored {
-            forbidden.extend(self.users.iter().filter_map(|it| self.unshared(it)));
+            forbidden.extend(self.users.iter().filter_map(|user| self.unshared(user)));
         }
 
         let mut ended = self.users_in_kafka();
@@ -66,7 +66,7 @@ impl TenantSurvey<'_> {
             ended.into_iter().partition(|name| present.has_access(name));
 
         let backed: BTreeSet<_> = backed.into_iter().map(KafkaUser::username).collect();
-        let existing: BTreeSet<_> = self.users.iter().map(|it| it.qualified_name()).collect();
+        let existing: BTreeSet<_> = self.users.iter().map(|user| user.qualified_name()).collect();
         for (name, user) in record.0.iter().filter(|(name, _)| !backed.contains(*name)) {
             if user.deleted || existing.contains(&user.resource) || !self.may_return(name, user, &is_watched)
             {
@@ -74,10 +74,10 @@ impl TenantSurvey<'_> {
             }
         }
 
-        let terminating = self.users.iter().filter(|it| it.metadata.deletion_timestamp.is_some());
+        let terminating = self.users.iter().filter(|user| user.metadata.deletion_timestamp.is_some());
         let unrecorded = terminating
-            .filter(|it| present.has_access(&it.username()) && !record.0.contains_key(&it.username()))
-            .map(|it| it.qualified_name());
+            .filter(|user| present.has_access(&user.username()) && !record.0.contains_key(&user.username()))
+            .map(|user| user.qualified_name());
         RevocationPlan { stale, token_owners, forbidden, unrecorded: unrecorded.collect() }
     }
 
@@ -96,8 +96,8 @@ impl TenantSurvey<'_> {
     }
 
     fn accepted(&self) -> impl Iterator<Item = &KafkaUser> {
-        self.users.iter().copied().filter(|it| {
-            !matches!(self.verdicts.get(&it.qualified_name()), None | Some(UserVerdict::Rejected(_)))
+        self.users.iter().copied().filter(|user| {
+            !matches!(self.verdicts.get(&user.qualified_name()), None | Some(UserVerdict::Rejected(_)))
         })
     }
 
@@ -106,7 +106,7 @@ impl TenantSurvey<'_> {
             return BTreeSet::new();
         }
         let all = self.admission.present.usernames().into_iter();
-        all.filter(|it| !self.protected.contains(plain_name(it))).map(str::to_owned).collect()
+        all.filter(|name| !self.protected.contains(plain_name(name))).map(str::to_owned).collect()
     }
 
     /// Whether a missing resource is merely unseen: after a restore, or outside the watched namespaces.
@@ -132,7 +132,7 @@ impl TenantSurvey<'_> {
 
         let mut forbidden = self.forbidden(user)?;
         let wanted = Wanted::of(user).acls;
-        forbidden.entries.retain(|it| is_read(it) && wanted.contains(it));
+        forbidden.entries.retain(|entry| is_read(entry) && wanted.contains(entry));
         (!forbidden.entries.is_empty()).then_some(forbidden)
     }
 

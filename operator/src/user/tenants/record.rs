@@ -66,15 +66,16 @@ impl TenantUserRecord {
     /// Whether this resource has access under its current user name. A successor with the same name has
     /// not, except after a restore.
     pub fn has(&self, user: &KafkaUser, cluster_uid: &str) -> bool {
-        self.0.get(&user.username()).is_some_and(|it| {
-            let is_same = it.cluster != cluster_uid || Some(&it.uid) == user.metadata.uid.as_ref();
-            it.resource == user.qualified_name() && is_same && !it.deleted
+        self.0.get(&user.username()).is_some_and(|recorded| {
+            let is_same =
+                recorded.cluster != cluster_uid || Some(&recorded.uid) == user.metadata.uid.as_ref();
+            recorded.resource == user.qualified_name() && is_same && !recorded.deleted
         })
     }
 
     /// Whether a certificate was issued for this subject.
     pub fn has_certificate(&self, subject: &str) -> bool {
-        self.0.get(subject).is_some_and(|it| it.expires.is_some())
+        self.0.get(subject).is_some_and(|recorded| recorded.expires.is_some())
     }
 }
 
@@ -104,10 +105,10 @@ impl TenantRecord {
     /// The API server does not respond.
     pub async fn read(location: &RecordLocation, context: &Context) -> Result<Self, kube::Error> {
         let map = api(&location.namespace, context).get_opt(&location.name).await?;
-        let data = map.and_then(|it| it.data).unwrap_or_default();
+        let data = map.and_then(|map| map.data).unwrap_or_default();
         Ok(Self {
-            users: data.get(USERS).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default(),
-            grants: data.get(GRANTS).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default(),
+            users: data.get(USERS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default(),
+            grants: data.get(GRANTS).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default(),
         })
     }
 
@@ -119,7 +120,10 @@ impl TenantRecord {
         let RecordLocation { cluster, namespace, name } = location;
         if self.is_empty() {
             let found = api(namespace, context).get_metadata_opt(name).await;
-            return match found.map_err(|it| write::failed::<ConfigMap>(name, it))?.and_then(|it| it.uid()) {
+            return match found
+                .map_err(|error| write::failed::<ConfigMap>(name, error))?
+                .and_then(|map| map.uid())
+            {
                 Some(uid) => context.writer.delete::<ConfigMap>(namespace, name, uid).await,
                 None => Ok(()),
             };

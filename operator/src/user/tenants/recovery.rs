@@ -55,7 +55,8 @@ impl UserRecovery<'_> {
         cluster: &ClusterKey,
         context: &Context,
     ) -> Result<(), kube::Error> {
-        let reads: Vec<_> = grants.iter().map(|it| read_deleted(cluster, &it.namespace, context)).collect();
+        let reads: Vec<_> =
+            grants.iter().map(|grant| read_deleted(cluster, &grant.namespace, context)).collect();
         let mut notes = stream::iter(reads).buffered(AT_ONCE);
         for grant in grants {
             let deleted = notes.next().await.transpose()?.unwrap_or_default();
@@ -66,17 +67,21 @@ impl UserRecovery<'_> {
 
     fn recover(&self, record: &mut TenantUserRecord, grant: &NamespaceGrant, mut deleted: TenantUserRecord) {
         // The predecessor has taken over the earlier deletions, and the names may be in use again.
-        if let Some(predecessor) = self.predecessor.filter(|it| it.granted.contains(grant)) {
+        if let Some(predecessor) = self.predecessor.filter(|record| record.granted.contains(grant)) {
             deleted.0.retain(|_, user| user.deleted_at.is_none_or(|at| at >= predecessor.notes_read_at));
         }
 
-        for user in self.users.iter().filter(|it| it.metadata.namespace.as_ref() == Some(&grant.namespace)) {
-            let Some(status) = user.status.as_ref().filter(|it| has_credentials(it)) else { continue };
+        for user in
+            self.users.iter().filter(|user| user.metadata.namespace.as_ref() == Some(&grant.namespace))
+        {
+            let Some(status) = user.status.as_ref().filter(|status| has_credentials(status)) else {
+                continue;
+            };
             let Some(name) = &status.username else { continue };
             let found = recorded(user, status);
 
             // A successor that has been reconciled has replaced the deleted user's access.
-            if deleted.0.get(name).is_some_and(|it| it.uid != found.uid) {
+            if deleted.0.get(name).is_some_and(|entry| entry.uid != found.uid) {
                 deleted.0.remove(name);
             }
             self.merge(record, grant, name, found);
@@ -99,7 +104,7 @@ impl UserRecovery<'_> {
 
         if is_granted && is_news {
             let expires =
-                old.and_then(|it| it.expires).max(found.expires.filter(|_| name.starts_with("CN=")));
+                old.and_then(|entry| entry.expires).max(found.expires.filter(|_| name.starts_with("CN=")));
             record.0.insert(name.to_owned(), RecordedUser { expires, ..found });
         }
     }
@@ -138,7 +143,7 @@ async fn read_deleted(
 
 /// The entry of a resource that an earlier `KafkaCluster` has reconciled.
 fn recorded(user: &KafkaUser, status: &KafkaUserStatus) -> RecordedUser {
-    let not_after = status.certificate_not_after.as_ref().and_then(|it| it.parse::<Timestamp>().ok());
+    let not_after = status.certificate_not_after.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
     RecordedUser {
         resource: user.qualified_name(),
         uid: user.uid().unwrap_or_default(),
@@ -176,11 +181,11 @@ mod tests {
             present: &Present::new(&image),
         };
         let grant = NamespaceGrant { prefix: "red.".to_owned(), namespace: "red".to_owned() };
-        let note = TenantUserRecord(names.map(|it| (it.to_owned(), RecordedUser::default())).into());
+        let note = TenantUserRecord(names.map(|name| (name.to_owned(), RecordedUser::default())).into());
         let mut record = TenantUserRecord::default();
         recovery.recover(&mut record, &grant, note);
 
-        let found: Vec<_> = record.0.iter().map(|(name, it)| (name.as_str(), it.deleted)).collect();
+        let found: Vec<_> = record.0.iter().map(|(name, entry)| (name.as_str(), entry.deleted)).collect();
         assert_eq!(found, [("red.again", false), ("red.gone", true)]);
     }
 }

@@ -21,7 +21,7 @@ impl RevocationBudget {
     pub fn new(list: &RevocationList, record: &TenantUserRecord) -> Self {
         let issued = record.0.iter().filter(|(_, user)| user.expires.is_some()).map(|(name, _)| name);
         let subjects: BTreeSet<_> = list.subjects.keys().chain(issued).cloned().collect();
-        let bytes = subjects.iter().map(|it| entry_size(it)).sum();
+        let bytes = subjects.iter().map(|subject| entry_size(subject)).sum();
         Self { subjects, bytes }
     }
 
@@ -32,8 +32,8 @@ impl RevocationBudget {
         }
 
         let start = format!("CN={prefix}");
-        let own = self.subjects.range(start.clone()..).take_while(|it| it.starts_with(&start));
-        let used: usize = own.map(|it| entry_size(it)).sum();
+        let own = self.subjects.range(start.clone()..).take_while(|subject| subject.starts_with(&start));
+        let used: usize = own.map(|subject| entry_size(subject)).sum();
         used + entry_size(subject) <= SHARED_BYTES.saturating_sub(self.bytes)
     }
 

@@ -53,8 +53,8 @@ impl<'a> TenantView<'a> {
         let grants = Grants::new(cluster, tenants, image);
 
         let (users, own): (Vec<&KafkaUser>, Vec<_>) =
-            input.users.iter().map(Arc::as_ref).partition(|it| it.is_of_tenant());
-        let super_users = grants.super_users.iter().map(|it| plain_name(it).to_owned());
+            input.users.iter().map(Arc::as_ref).partition(|user| user.is_of_tenant());
+        let super_users = grants.super_users.iter().map(|name| plain_name(name).to_owned());
         let protected = own.into_iter().map(KafkaUser::common_name).chain(super_users).collect();
 
         let cluster_uid = cluster.uid().unwrap_or_default();
@@ -72,7 +72,7 @@ impl<'a> TenantView<'a> {
         // An empty cluster that ran before the restore leaves grants that never applied to this data.
         let cluster_id = self.image.cluster_id.to_string();
         let is_foreign = recorded.cluster_id != cluster_id
-            && self.source_id().is_some_and(|it| *it != recorded.cluster_id);
+            && self.source_id().is_some_and(|id| *id != recorded.cluster_id);
 
         let next = match is_foreign {
             true => GrantRecord::default().follow(&self.grants),
@@ -96,7 +96,10 @@ impl<'a> TenantView<'a> {
     pub fn recovery<'b>(&'b self, recorded: &'b GrantRecord) -> UserRecovery<'b> {
         let has_same_data = recorded.cluster_id.as_str() == &*self.image.cluster_id;
         let is_in_backup = self.source_id() == Some(&recorded.cluster_id)
-            && self.present.restored_point_ms().is_some_and(|it| it / 1000 > recorded.notes_read_at);
+            && self
+                .present
+                .restored_point_ms()
+                .is_some_and(|point_ms| point_ms / 1000 > recorded.notes_read_at);
 
         UserRecovery {
             predecessor: (has_same_data || is_in_backup).then_some(recorded),
@@ -114,7 +117,8 @@ impl<'a> TenantView<'a> {
         clients_ca: &mut Option<Secret>,
         context: &Context,
     ) -> Result<RevocationList, kube::Error> {
-        if self.users.iter().all(|it| !revocation::is_tls(it) || record.has_certificate(&it.username())) {
+        if self.users.iter().all(|user| !revocation::is_tls(user) || record.has_certificate(&user.username()))
+        {
             return Ok(RevocationList::default());
         }
 
@@ -128,7 +132,7 @@ impl<'a> TenantView<'a> {
 }
 
 fn versions(tenants: &[KafkaTenant]) -> TenantVersions {
-    tenants.iter().map(|it| (it.uid(), it.metadata.generation)).collect()
+    tenants.iter().map(|tenant| (tenant.uid(), tenant.metadata.generation)).collect()
 }
 
 /// Asks the API server instead of the watch.
@@ -138,6 +142,6 @@ async fn list_versions(key: &ClusterKey, context: &Context) -> Result<TenantVers
         Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
         listed => listed?.items,
     };
-    tenants.retain(|it| it.spec.cluster == key.name);
+    tenants.retain(|tenant| tenant.spec.cluster == key.name);
     Ok(versions(&tenants))
 }

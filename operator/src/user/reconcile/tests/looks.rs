@@ -30,15 +30,15 @@ async fn a_certificate_that_its_ca_shortens_is_reported() {
 
     scene.pass(&address, &mut memory, 0).await;
     let warnings = async {
-        while !lock(&scene.events).iter().any(|it| it["reason"] == "CertificateShortened") {
+        while !lock(&scene.events).iter().any(|event| event["reason"] == "CertificateShortened") {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(10), warnings).await.unwrap();
 
     let events = lock(&scene.events).clone();
-    let warned = events.iter().filter(|it| it["reason"] == "CertificateShortened");
-    assert_eq!(warned.map(|it| &it["regarding"]["name"]).collect::<Vec<_>>(), ["long"]);
+    let warned = events.iter().filter(|event| event["reason"] == "CertificateShortened");
+    assert_eq!(warned.map(|event| &event["regarding"]["name"]).collect::<Vec<_>>(), ["long"]);
 
     let expiry = memory.expiries()[&("user", "long".to_owned())];
     assert_eq!(expiry, scene.signer.current.facts.not_after.as_second());

@@ -97,15 +97,15 @@ impl Scene {
                 let (parts, body) = request.into_parts();
                 let body = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
                 assert!(!parts.uri.to_string().contains("resourceVersion=0"), "a stale read");
-                let (code, answer) = server.kubernetes(parts.method.as_str(), parts.uri.path(), &body);
-                let body = Body::from(serde_json::to_vec(&answer).unwrap());
+                let (code, reply) = server.kubernetes(parts.method.as_str(), parts.uri.path(), &body);
+                let body = Body::from(serde_json::to_vec(&reply).unwrap());
                 respond.send_response(Response::builder().status(code).body(body).unwrap());
             }
         });
 
         let broker = Arc::clone(&scene);
-        let answer = move |key, version, id, body| Some(broker.kafka(key, version, id, body));
-        let (address, _) = serving(1, Arc::new(answer)).await;
+        let reply = move |key, version, id, body| Some(broker.kafka(key, version, id, body));
+        let (address, _) = serving(1, Arc::new(reply)).await;
 
         let (host, port) = address.split_once(':').unwrap();
         let endpoint = BrokerEndpoint {
@@ -125,8 +125,8 @@ impl Scene {
         image.provenance.offset += 1;
     }
 
-    fn note(&self, what: impl Into<String>) {
-        lock(&self.log).push(what.into());
+    fn note(&self, entry: impl Into<String>) {
+        lock(&self.log).push(entry.into());
     }
 
     /// Returns the logged writes, and clears the log.
@@ -144,11 +144,12 @@ impl Scene {
         let missing = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "message": "no", "reason": "NotFound", "code": 404});
 
         if method == "GET" && plural == "shop" {
-            let items: Vec<_> = objects.iter().filter(|(key, _)| key.0 == name).map(|(_, it)| it).collect();
+            let items: Vec<_> =
+                objects.iter().filter(|(key, _)| key.0 == name).map(|(_, object)| object).collect();
             return (200, json!({"metadata": {}, "items": items}));
         }
         if method == "GET" {
-            return objects.get(&key).map_or((404, missing), |it| (200, it.clone()));
+            return objects.get(&key).map_or((404, missing), |object| (200, object.clone()));
         }
         if name == "events" {
             lock(&self.events).push(body.clone());
@@ -157,7 +158,7 @@ impl Scene {
 
         self.note(format!("{method} {plural} {name}{}", if is_status { " status" } else { "" }));
         if method == "DELETE" {
-            return objects.remove(&key).map_or((404, missing), |it| (200, it));
+            return objects.remove(&key).map_or((404, missing), |object| (200, object));
         }
 
         let version = self.versions.fetch_add(1, Ordering::Relaxed);
@@ -181,7 +182,7 @@ impl Scene {
     }
 
     fn kafka(&self, key: ApiKey, version: i16, id: i32, mut body: Decoder) -> Bytes {
-        let answer = match key {
+        let response = match key {
             ApiKey::CreateAcls => {
                 let request = CreateAclsRequest::decode(&mut body, version).unwrap();
                 self.note(format!("create {} acls", request.creations.len()));
@@ -218,7 +219,7 @@ impl Scene {
                     let credential_infos = vec![CredentialInfo { mechanism: 2, ..Default::default() }];
                     DescribeUserScramCredentialsResult { user, credential_infos, ..Default::default() }
                 };
-                let results = request.users.into_iter().flatten().map(|it| result(it.name)).collect();
+                let results = request.users.into_iter().flatten().map(|user| result(user.name)).collect();
                 framed(
                     &DescribeUserScramCredentialsResponse { results, ..Default::default() },
                     key,
@@ -240,12 +241,12 @@ impl Scene {
         };
 
         self.context.metadata.know(&key_of_demo(), lock(&self.image).clone());
-        answer
+        response
     }
 
     fn create_acls(&self, request: CreateAclsRequest) -> CreateAclsResponse {
         let has_authorizer = *lock(&self.has_authorizer);
-        let results = request.creations.into_iter().map(|it| {
+        let results = request.creations.into_iter().map(|creation| {
             if !has_authorizer {
                 let error_code = ErrorCode::SecurityDisabled.code();
                 return AclCreationResult { error_code, ..Default::default() };
@@ -255,13 +256,13 @@ impl Scene {
             id[..8].copy_from_slice(&lock(&self.image).offset().to_be_bytes());
             self.commit(AccessControlEntryRecord {
                 id: Uuid::from_bytes(id),
-                resource_type: it.resource_type,
-                resource_name: it.resource_name,
-                pattern_type: it.resource_pattern_type,
-                principal: it.principal,
-                host: it.host,
-                operation: it.operation,
-                permission_type: it.permission_type,
+                resource_type: creation.resource_type,
+                resource_name: creation.resource_name,
+                pattern_type: creation.resource_pattern_type,
+                principal: creation.principal,
+                host: creation.host,
+                operation: creation.operation,
+                permission_type: creation.permission_type,
                 ..Default::default()
             });
             AclCreationResult::default()
@@ -272,12 +273,12 @@ impl Scene {
     fn delete_acls(&self, request: &DeleteAclsRequest) -> DeleteAclsResponse {
         for filter in &request.filters {
             let acls = Arc::clone(&lock(&self.image).security.acls);
-            let is_it = |it: &&AccessControlEntryRecord| {
-                Some(&it.principal) == filter.principal_filter.as_ref()
-                    && Some(&it.resource_name) == filter.resource_name_filter.as_ref()
-                    && it.operation == filter.operation
+            let matches = |acl: &&AccessControlEntryRecord| {
+                Some(&acl.principal) == filter.principal_filter.as_ref()
+                    && Some(&acl.resource_name) == filter.resource_name_filter.as_ref()
+                    && acl.operation == filter.operation
             };
-            for record in acls.values().filter(is_it) {
+            for record in acls.values().filter(matches) {
                 self.commit(RemoveAccessControlEntryRecord { id: record.id, ..Default::default() });
             }
         }
@@ -291,27 +292,27 @@ impl Scene {
         request: AlterUserScramCredentialsRequest,
     ) -> AlterUserScramCredentialsResponse {
         let mut results = Vec::new();
-        let mut done = |user: &Str| {
+        let mut succeed = |user: &Str| {
             results.push(AlterUserScramCredentialsResult { user: user.clone(), ..Default::default() });
         };
 
-        for it in request.deletions {
-            done(&it.name);
+        for deletion in request.deletions {
+            succeed(&deletion.name);
             self.commit(RemoveUserScramCredentialRecord {
-                name: it.name,
-                mechanism: it.mechanism,
+                name: deletion.name,
+                mechanism: deletion.mechanism,
                 ..Default::default()
             });
         }
 
-        for it in request.upsertions {
-            done(&it.name);
+        for upsertion in request.upsertions {
+            succeed(&upsertion.name);
             self.commit(UserScramCredentialRecord {
-                name: it.name,
-                mechanism: it.mechanism,
-                stored_key: stored_key(it.mechanism, &it.salted_password),
-                salt: it.salt,
-                iterations: it.iterations,
+                name: upsertion.name,
+                mechanism: upsertion.mechanism,
+                stored_key: stored_key(upsertion.mechanism, &upsertion.salted_password),
+                salt: upsertion.salt,
+                iterations: upsertion.iterations,
                 ..Default::default()
             });
         }
@@ -384,12 +385,12 @@ impl Scene {
 
     fn reason(&self, name: &str) -> String {
         let conditions = self.user(name).status.unwrap().conditions;
-        conditions.iter().find(|it| it.type_ == "Ready").unwrap().reason.clone()
+        conditions.iter().find(|condition| condition.type_ == "Ready").unwrap().reason.clone()
     }
 
     async fn pass(&self, address: &str, memory: &mut Memory, at: u64) -> Option<Duration> {
         let names: Vec<_> =
-            lock(&self.objects).keys().filter(|it| it.0 == "kafkausers").map(|it| it.1.clone()).collect();
+            lock(&self.objects).keys().filter(|key| key.0 == "kafkausers").map(|key| key.1.clone()).collect();
         let users = names.iter().map(|name| Arc::new(self.user(name))).collect();
         let input =
             Input { key: key_of_demo(), cluster: Some(cluster(|_| {})), users, now: Duration::from_secs(at) };
@@ -440,7 +441,7 @@ fn reader(operations: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_user_is_let_in_before_its_secret_is_there_and_then_nobody_is_asked_for_anything() {
+async fn creates_the_user_before_its_secret_and_then_writes_nothing() {
     let (scene, address) = Scene::new().await;
     let mut memory = Memory::default();
     scene.apply("ada", &reader(&json!(["Read", "Describe"])));
@@ -468,17 +469,17 @@ async fn a_user_is_let_in_before_its_secret_is_there_and_then_nobody_is_asked_fo
         scene.pass(&address, &mut memory, at).await;
     }
     scene.pass(&address, &mut Memory::default(), 300).await;
-    assert_eq!(scene.done(), Vec::<String>::new(), "not by an operator that was restarted either");
+    assert_eq!(scene.done(), Vec::<String>::new(), "no writes, even after an operator restart");
 }
 
 #[tokio::test]
-async fn changes_reach_the_cluster_and_entries_of_others_stay() {
+async fn applies_acl_changes_and_keeps_unmanaged_acls() {
     let (scene, address) = Scene::new().await;
     let mut memory = Memory::default();
     scene.apply("ada", &reader(&json!(["Read", "Describe"])));
     scene.pass(&address, &mut memory, 0).await;
 
-    let by_hand = AccessControlEntryRecord {
+    let unmanaged = AccessControlEntryRecord {
         id: Uuid::from_bytes([9; 16]),
         resource_type: 2,
         resource_name: "by hand".into(),
@@ -489,7 +490,7 @@ async fn changes_reach_the_cluster_and_entries_of_others_stay() {
         permission_type: 3,
         ..Default::default()
     };
-    scene.commit(by_hand);
+    scene.commit(unmanaged);
     scene.apply("ada", &reader(&json!(["Read"])));
     scene.done();
 
@@ -502,13 +503,13 @@ async fn changes_reach_the_cluster_and_entries_of_others_stay() {
     scene.delete("ada");
     scene.pass(&address, &mut memory, 2).await;
     let security = scene.security();
-    assert_eq!(security.acls.values().map(|it| &*it.resource_name).collect::<Vec<_>>(), ["by hand"]);
+    assert_eq!(security.acls.values().map(|acl| &*acl.resource_name).collect::<Vec<_>>(), ["by hand"]);
     assert!(security.scram.is_empty() && security.quotas.is_empty() && scene.secret("ada").is_none());
     assert!(scene.user("ada").finalizers().is_empty());
 }
 
 #[tokio::test]
-async fn the_secret_is_where_the_password_comes_from() {
+async fn the_secret_is_the_source_of_truth_for_the_password() {
     let (scene, address) = Scene::new().await;
     let mut memory = Memory::default();
     scene.apply("ada", &reader(&json!(["Read"])));
@@ -522,9 +523,9 @@ async fn the_secret_is_where_the_password_comes_from() {
     lock(&scene.objects).insert(("secrets".to_owned(), "ada".to_owned()), json!(chosen));
     scene.pass(&address, &mut memory, 100).await;
     assert!(scene.lets_in("ada"));
-    let now = scene.secret("ada").unwrap();
-    assert_eq!(text(&now, "password"), Some("chosen"));
-    assert!(text(&now, "client.properties").unwrap().contains("chosen"));
+    let updated = scene.secret("ada").unwrap();
+    assert_eq!(text(&updated, "password"), Some("chosen"));
+    assert!(text(&updated, "client.properties").unwrap().contains("chosen"));
 
     scene.commit(UserScramCredentialRecord {
         name: "ada".into(),
@@ -533,7 +534,7 @@ async fn the_secret_is_where_the_password_comes_from() {
         ..Default::default()
     });
     scene.pass(&address, &mut memory, 101).await;
-    assert!(scene.lets_in("ada"), "at once");
+    assert!(scene.lets_in("ada"), "the credential is restored immediately");
 
     // Deleting the Secret loses the password, so a new one is generated.
     lock(&scene.objects).remove(&("secrets".to_owned(), "ada".to_owned()));
@@ -543,22 +544,22 @@ async fn the_secret_is_where_the_password_comes_from() {
 }
 
 #[tokio::test]
-async fn no_password_is_made_up_where_somebody_else_has_set_one() {
+async fn does_not_replace_an_unmanaged_password() {
     let (scene, address) = Scene::new().await;
     let mut memory = Memory::default();
-    let by_hand = UserScramCredentialRecord {
+    let unmanaged = UserScramCredentialRecord {
         name: "ada".into(),
         mechanism: 2,
         iterations: 4096,
         ..Default::default()
     };
-    scene.commit(by_hand.clone());
+    scene.commit(unmanaged.clone());
     scene.apply("ada", &reader(&json!(["Read"])));
 
     for at in [0, 10, 100] {
         scene.pass(&address, &mut memory, at).await;
         assert_eq!(scene.reason("ada"), "PasswordExists");
-        assert_eq!(scene.security().scram[&(2, "ada".into())], by_hand);
+        assert_eq!(scene.security().scram[&(2, "ada".into())], unmanaged);
         assert!(scene.secret("ada").is_none());
     }
 
@@ -568,7 +569,7 @@ async fn no_password_is_made_up_where_somebody_else_has_set_one() {
 }
 
 #[tokio::test]
-async fn a_cluster_without_an_authorizer_lets_users_in_and_gets_their_entries_once_it_has_one() {
+async fn without_an_authorizer_the_password_is_set_and_acls_are_retried() {
     let (scene, address) = Scene::new().await;
     let mut memory = Memory::default();
     *lock(&scene.has_authorizer) = false;
@@ -580,7 +581,7 @@ async fn a_cluster_without_an_authorizer_lets_users_in_and_gets_their_entries_on
 
     scene.done();
     scene.pass(&address, &mut memory, 1).await;
-    assert_eq!(scene.done(), Vec::<String>::new(), "it was asked a moment ago");
+    assert_eq!(scene.done(), Vec::<String>::new(), "the rejected request is in backoff");
 
     *lock(&scene.has_authorizer) = true;
     scene.pass(&address, &mut memory, 9).await;
@@ -588,7 +589,7 @@ async fn a_cluster_without_an_authorizer_lets_users_in_and_gets_their_entries_on
 }
 
 #[tokio::test]
-async fn another_way_to_prove_it_is_another_name_and_the_one_before_is_forgotten() {
+async fn switching_to_tls_renames_the_principal_and_removes_the_old_one() {
     let (scene, address) = Scene::new().await;
     let mut memory = Memory::default();
     scene.apply("ada", &reader(&json!(["Read"])));
@@ -601,13 +602,13 @@ async fn another_way_to_prove_it_is_another_name_and_the_one_before_is_forgotten
     scene.pass(&address, &mut memory, 2).await;
 
     let security = scene.security();
-    assert_eq!(security.acls.values().map(|it| &*it.principal).collect::<Vec<_>>(), ["User:CN=ada"]);
+    assert_eq!(security.acls.values().map(|acl| &*acl.principal).collect::<Vec<_>>(), ["User:CN=ada"]);
     assert!(security.scram.is_empty() && scene.secret("ada").is_none());
     assert_eq!(scene.user("ada").status.unwrap().username.as_deref(), Some("CN=ada"));
 }
 
 #[tokio::test]
-async fn a_certificate_comes_with_its_key_and_its_end() {
+async fn issues_a_certificate_and_reports_its_expiry() {
     let (scene, address) = Scene::new().await;
     let mut memory = Memory::default();
     scene.apply("ada", &json!({"authentication": {"type": "tls"}}));
@@ -617,32 +618,32 @@ async fn a_certificate_comes_with_its_key_and_its_end() {
     assert_eq!(keys, ["ca.crt", "user.crt", "user.key", "user.p12", "user.password"]);
     let status = scene.user("ada").status.unwrap();
     assert_eq!((status.username.as_deref(), scene.reason("ada")), (Some("CN=ada"), "NoListener".to_owned()));
-    let end: Timestamp = status.certificate_not_after.unwrap().parse().unwrap();
-    assert!((end.as_second() - clock::now().as_second() - 365 * 86_400).abs() < 600);
+    let not_after: Timestamp = status.certificate_not_after.unwrap().parse().unwrap();
+    assert!((not_after.as_second() - clock::now().as_second() - 365 * 86_400).abs() < 600);
 
     scene.done();
     for at in [1, 100, 200] {
         scene.pass(&address, &mut memory, at).await;
     }
-    assert_eq!(scene.done(), Vec::<String>::new(), "it lasts");
+    assert_eq!(scene.done(), Vec::<String>::new(), "the certificate is reused");
 }
 
 #[tokio::test]
-async fn a_thousand_users_are_a_few_requests() {
+async fn creates_a_thousand_users_in_few_requests() {
     let (scene, address) = Scene::new().await;
     let mut memory = Memory::default();
-    (0..1_000).for_each(|place| scene.apply(&format!("user-{place:04}"), &reader(&json!(["Read", "Write"]))));
+    (0..1_000).for_each(|index| scene.apply(&format!("user-{index:04}"), &reader(&json!(["Read", "Write"]))));
 
-    let mut passes = 1;
+    let mut rounds = 1;
     while scene.pass(&address, &mut memory, 0).await == Some(Duration::ZERO) {
-        passes += 1;
+        rounds += 1;
     }
 
     let (kubernetes, kafka): (Vec<_>, Vec<_>) =
-        scene.done().into_iter().partition(|it| it.starts_with("PATCH"));
-    assert_eq!((passes, kafka.len()), (4, 12), "{kafka:?}");
-    assert_eq!(kubernetes.len(), 4_000, "finalizer, what is to come, Secret, what came");
-    assert!((0..1_000).all(|place| scene.lets_in(&format!("user-{place:04}"))));
+        scene.done().into_iter().partition(|write| write.starts_with("PATCH"));
+    assert_eq!((rounds, kafka.len()), (4, 12), "{kafka:?}");
+    assert_eq!(kubernetes.len(), 4_000, "finalizer, initial status, Secret, final status");
+    assert!((0..1_000).all(|index| scene.lets_in(&format!("user-{index:04}"))));
 }
 
 #[tokio::test]
@@ -662,7 +663,7 @@ async fn a_user_has_a_second_credential_while_a_sasl_listener_needs_it() {
     scene.apply("bob", &reader(&json!(["Read"])));
     scene.done();
     scene.pass(&address, &mut memory, 1).await;
-    let requests: Vec<_> = scene.done().into_iter().filter(|it| it.ends_with("passwords")).collect();
+    let requests: Vec<_> = scene.done().into_iter().filter(|write| write.ends_with("passwords")).collect();
     assert_eq!(requests, ["set 2 passwords", "set 1 passwords"]);
     assert!(has_both("ada") && has_both("bob"));
     assert_eq!(scene.secret("ada").unwrap().data, before);

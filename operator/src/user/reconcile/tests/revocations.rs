@@ -39,7 +39,9 @@ impl Scene {
     }
 
     fn is_revoked(&self, certificate: &Facts) -> bool {
-        self.list().valid_from(&certificate.subject).is_some_and(|it| certificate.not_before.as_second() < it)
+        self.list()
+            .valid_from(&certificate.subject)
+            .is_some_and(|valid_from| certificate.not_before.as_second() < valid_from)
     }
 
     /// A whole pass that cannot reach Kafka.
@@ -81,9 +83,9 @@ async fn a_deleted_user_is_revoked_and_its_successor_is_not() {
 
 #[tokio::test]
 async fn another_authentication_type_revokes_even_if_the_secret_or_the_status_is_lost() {
-    let types = ["scram-sha-512", "tls-external"].map(|it| json!({"authentication": {"type": it}}));
+    let types = ["scram-sha-512", "tls-external"].map(|type_| json!({"authentication": {"type": type_}}));
     for (spec, lost) in
-        types.iter().chain([&json!({})]).flat_map(|it| ["secret", "status"].map(|lost| (it, lost)))
+        types.iter().chain([&json!({})]).flat_map(|spec| ["secret", "status"].map(|lost| (spec, lost)))
     {
         let (scene, address, _) = with_users(&tls()).await;
         let certificate = scene.certificate("ada");
@@ -188,7 +190,7 @@ async fn a_full_list_is_reported() {
     assert!(scene.user("ada").finalizers().is_empty() && scene.list() == full);
 
     let warned = async {
-        while !lock(&scene.events).iter().any(|it| it["reason"] == "CertificateNotRevoked") {
+        while !lock(&scene.events).iter().any(|event| event["reason"] == "CertificateNotRevoked") {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };

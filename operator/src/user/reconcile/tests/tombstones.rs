@@ -3,12 +3,12 @@
 use super::*;
 
 /// Applies `ada` and `bob`, and deletes them after their cluster.
-async fn deleted_with_cluster(has_claims: bool) -> (Arc<Scene>, String, Memory) {
+async fn deleted_with_cluster(has_pvcs: bool) -> (Arc<Scene>, String, Memory) {
     let (scene, address) = Scene::new().await;
     let mut memory = Memory::default();
-    if has_claims {
-        let claim = json!({"metadata": {"name": "data-0-demo-main-0", "uid": "uid-claim"}});
-        lock(&scene.objects).insert(("persistentvolumeclaims".into(), "data-0-demo-main-0".into()), claim);
+    if has_pvcs {
+        let pvc = json!({"metadata": {"name": "data-0-demo-main-0", "uid": "uid-claim"}});
+        lock(&scene.objects).insert(("persistentvolumeclaims".into(), "data-0-demo-main-0".into()), pvc);
     }
 
     let names = ["ada", "bob"];
@@ -41,7 +41,7 @@ async fn a_user_that_is_applied_again_works_and_the_other_is_revoked() {
 
         assert!(scene.reason("ada") == "Ready" && scene.lets_in("ada"));
         let security = scene.security();
-        let acls: Vec<_> = security.acls.values().map(|it| (&*it.principal, it.operation)).collect();
+        let acls: Vec<_> = security.acls.values().map(|acl| (&*acl.principal, acl.operation)).collect();
         assert_eq!((acls, security.scram.len(), security.quotas.len()), (vec![("User:ada", 4)], 1, 1));
         assert!(!has_tombstones(&scene));
     }

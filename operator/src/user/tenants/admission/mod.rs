@@ -86,8 +86,8 @@ impl UserAdmission<'_> {
 
         verdicts.extend(self.conflicts(&granted, records));
         granted.retain(|(user, _)| !verdicts.contains_key(&user.qualified_name()));
-        granted.sort_by_cached_key(|(it, _)| {
-            (!self.has_access(it), it.creation_timestamp(), it.qualified_name())
+        granted.sort_by_cached_key(|(user, _)| {
+            (!self.has_access(user), user.creation_timestamp(), user.qualified_name())
         });
 
         let mut allocations = BTreeMap::<_, Allocation>::new();
@@ -109,7 +109,7 @@ impl UserAdmission<'_> {
             }
             verdicts.insert(user.qualified_name(), verdict);
         }
-        (verdicts, allocations.into_iter().map(|(tenant, it)| (tenant, it.users)).collect())
+        (verdicts, allocations.into_iter().map(|(tenant, allocation)| (tenant, allocation.users)).collect())
     }
 
     /// Whether the record has this very resource.
@@ -121,7 +121,8 @@ impl UserAdmission<'_> {
     pub fn forbidden_acls(&self, user: &KafkaUser) -> Vec<AclEntry> {
         let (Ok(tenant), Some(_)) = (self.tenant_of(user), self.readers) else { return Vec::new() };
         let held = self.present.held(&user.username()).acls.into_iter();
-        held.filter(|it| it.permission != acl::DENY && self.forbidden(it, user, tenant).is_some()).collect()
+        held.filter(|entry| entry.permission != acl::DENY && self.forbidden(entry, user, tenant).is_some())
+            .collect()
     }
 
     /// The verdicts about the resources that do not own their user.
@@ -143,7 +144,8 @@ impl UserAdmission<'_> {
             }
             for user in resources {
                 let conflict = owners::conflict(user, &owner);
-                rejected.extend(conflict.map(|it| (user.qualified_name(), UserVerdict::Rejected(it))));
+                rejected
+                    .extend(conflict.map(|outcome| (user.qualified_name(), UserVerdict::Rejected(outcome))));
             }
         }
         rejected
@@ -153,13 +155,13 @@ impl UserAdmission<'_> {
         // A namespace that has lost its grant reserves no names.
         let recorded = records.owner(name).filter(|owner| {
             let namespace = owner.split_once('/').map(|(namespace, _)| namespace);
-            namespace.is_none_or(|it| self.grants.find(it, plan::plain_name(name)).is_some())
+            namespace.is_none_or(|namespace| self.grants.find(namespace, plan::plain_name(name)).is_some())
         });
-        let chosen = owners::choose(name, resources, recorded, |it| self.has_access(it), self.present);
+        let chosen = owners::choose(name, resources, recorded, |user| self.has_access(user), self.present);
 
         // Rejecting the resource that has access would revoke the user.
-        let current = resources.iter().find(|it| self.has_access(it));
-        chosen.or_else(|no_owner| current.map(|it| it.qualified_name()).ok_or(no_owner))
+        let current = resources.iter().find(|user| self.has_access(user));
+        chosen.or_else(|no_owner| current.map(|user| user.qualified_name()).ok_or(no_owner))
     }
 
     fn tenant_of(&self, user: &KafkaUser) -> Result<&KafkaTenant, Outcome> {
@@ -169,7 +171,7 @@ impl UserAdmission<'_> {
         let tenant = tenant.ok_or_else(|| self.grants.rejection(&namespace, &name, "spec.userName"))?;
 
         // Both forms count, because a listener may map a certificate's subject to the plain name.
-        let owner = if self.grants.super_users.iter().any(|it| plan::plain_name(it) == name) {
+        let owner = if self.grants.super_users.iter().any(|super_user| plan::plain_name(super_user) == name) {
             "a super user of the cluster"
         } else if self.reserved.contains(&name) {
             "a KafkaUser in the cluster's namespace"
@@ -186,7 +188,9 @@ impl UserAdmission<'_> {
         let has_access = self.has_access(user);
         let mut held = if has_access { self.present.held(&user.username()) } else { Wanted::default() };
         let mut acls = wanted.acls.iter().chain(&held.acls);
-        if self.readers.is_none() && acls.any(|it| is_read(it) && !it.name.starts_with(&tenant.spec.prefix)) {
+        if self.readers.is_none()
+            && acls.any(|entry| is_read(entry) && !entry.name.starts_with(&tenant.spec.prefix))
+        {
             return UserVerdict::Pending;
         }
 
@@ -205,14 +209,15 @@ impl UserAdmission<'_> {
 
         let message = format!("{message}. Until then, changes to the user's ACLs and quotas are not applied");
         let outcome = Outcome::degraded(reason, message, true);
-        held.acls.retain(|it| it.permission == acl::DENY || forbidden(it).is_none());
+        held.acls.retain(|entry| entry.permission == acl::DENY || forbidden(entry).is_none());
         UserVerdict::Restricted(Restriction { outcome, acls: held.acls, quotas: held.quotas })
     }
 
     /// Whether `spec.readers` of the topic lets the user have this ACL for reading.
     fn is_shared(&self, entry: &AclEntry, user: &KafkaUser, tenant: &str) -> bool {
         let Some(readers) = self.readers else { return false };
-        let is_in = |list: &TenantsByTopic| list.get(&entry.name).is_some_and(|it| it.contains(tenant));
+        let is_in =
+            |list: &TenantsByTopic| list.get(&entry.name).is_some_and(|tenants| tenants.contains(tenant));
         is_in(&readers.granted) || (is_in(&readers.frozen) && self.present.has_acl(&user.username(), entry))
     }
 
@@ -260,8 +265,10 @@ impl Allocation {
     /// Adds users, and replaces the quotas `before` with `after`.
     fn add(&mut self, users: i64, after: &BTreeMap<&'static str, f64>, before: &BTreeMap<&'static str, f64>) {
         self.users += users;
-        let changes =
-            after.iter().map(|(key, it)| (key, *it)).chain(before.iter().map(|(key, it)| (key, -it)));
+        let changes = after
+            .iter()
+            .map(|(key, value)| (key, *value))
+            .chain(before.iter().map(|(key, value)| (key, -value)));
         changes.for_each(|(key, change)| *self.quotas.entry(key).or_default() += change);
     }
 
@@ -283,7 +290,7 @@ impl Allocation {
         ];
         let too_fast = quotas.into_iter().find_map(|(field, key, limit)| {
             let limit = limit?;
-            let of = |it: &BTreeMap<&str, f64>| it.get(key).copied().unwrap_or(0.0);
+            let of = |rates: &BTreeMap<&str, f64>| rates.get(key).copied().unwrap_or(0.0);
             let increase = of(&wanted.quotas) - of(&held.quotas);
             let fix = match wanted.quotas.contains_key(key) {
                 false => "so each user must set it",

@@ -59,7 +59,7 @@ impl Scene {
         let mut owners = OwnerRecords::read(OwnedKind::User, &self.image);
         let mut verdicts = admission.judge(&Vec::from_iter(users), &mut owners).0;
         let verdicts: Vec<_> =
-            users.iter().map(|it| verdicts.remove(&it.qualified_name()).unwrap()).collect();
+            users.iter().map(|user| verdicts.remove(&user.qualified_name()).unwrap()).collect();
 
         (self.record, self.image) = Default::default();
         for (user, verdict) in users.iter().zip(&verdicts) {
@@ -174,8 +174,8 @@ fn a_forbidden_edit_changes_nothing_and_a_withdrawn_reader_loses_only_that_acl()
 
 #[test]
 fn a_frozen_reader_keeps_its_acls_and_gets_no_more() {
-    let users =
-        ["red.old", "red.new"].map(|it| with_acls("red", it, &[rule("topic", "literal", "blue.x", "Read")]));
+    let users = ["red.old", "red.new"]
+        .map(|name| with_acls("red", name, &[rule("topic", "literal", "blue.x", "Read")]));
     let mut scene = Scene::new(&json!({}));
     scene.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
     assert_eq!(scene.reasons(&users[..1]), ["+"]);
@@ -217,7 +217,7 @@ fn a_tenant_that_keeps_replacing_its_certificate_users_cannot_fill_the_revocatio
         let users: Vec<_> = (0..1_000).map(|index| certified("red", round * 1_000 + index)).collect();
         scene.apply(&users);
         let deleted = std::mem::take(&mut scene.record.0).into_keys();
-        scene.revoked.subjects.extend(deleted.map(|it| (it, Revocation::default())));
+        scene.revoked.subjects.extend(deleted.map(|subject| (subject, Revocation::default())));
     }
     assert!((2_000..2_200).contains(&scene.revoked.subjects.len()));
 
@@ -282,20 +282,20 @@ fn no_history_of_edits_gives_a_user_access_outside_its_prefix_without_a_grant() 
         for _ in 0..6 {
             let granted = NAMES[1..].iter().filter(|_| dice.one_in(2));
             let readers: TenantsByTopic =
-                granted.map(|it| ((*it).to_owned(), ["red".to_owned()].into())).collect();
+                granted.map(|name| ((*name).to_owned(), ["red".to_owned()].into())).collect();
             scene.readers = Some(Readers { granted: readers.clone(), ..Readers::default() });
-            let users: Vec<_> = scene.tenants.iter().map(|it| random_user(dice, it)).collect();
+            let users: Vec<_> = scene.tenants.iter().map(|tenant| random_user(dice, tenant)).collect();
             scene.apply(&users);
 
             for acl in scene.image.security.acls.values() {
                 let resource = &scene.record.0[acl.principal.trim_start_matches("User:")].resource;
                 let owner = resource.split('/').next().unwrap();
-                for name in NAMES.iter().chain(&["other"]).filter(|it| reaches(acl, it)) {
-                    let first = scene.tenants.iter().find(|it| name.starts_with(&it.spec.prefix));
+                for name in NAMES.iter().chain(&["other"]).filter(|name| reaches(acl, name)) {
+                    let first = scene.tenants.iter().find(|tenant| name.starts_with(&tenant.spec.prefix));
                     let is_read = acl.resource_type == 2 && [3, 8].contains(&acl.operation);
                     match acl.resource_type {
                         4 => assert_eq!(acl.operation, 12, "seed {seed}"),
-                        _ if first.is_some_and(|it| it.name_any() == owner) => own += 1,
+                        _ if first.is_some_and(|tenant| tenant.name_any() == owner) => own += 1,
                         _ if is_read && owner == "red" && readers.contains_key(*name) => shared += 1,
                         _ => panic!("seed {seed}: {acl:?} reaches {name}"),
                     }

@@ -1,5 +1,5 @@
-//! The signals that stop the process: SIGTERM, SIGINT and SIGHUP, as with Kafka. A signal that the process
-//! was started to ignore, by `nohup` for example, stays ignored.
+//! The signals that stop the process: SIGTERM, SIGINT and SIGHUP, as in Kafka. A signal that was ignored at
+//! startup, for example under `nohup`, stays ignored.
 
 use std::io;
 
@@ -14,7 +14,7 @@ impl StopSignals {
     /// Listens for the signals from now on.
     ///
     /// # Errors
-    /// The system refuses to install a handler.
+    /// Installing a signal handler failed.
     pub fn new() -> io::Result<Self> {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let kinds = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()];

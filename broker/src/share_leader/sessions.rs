@@ -1,5 +1,5 @@
-//! Share sessions: which partitions a member fetches from here, and in which it holds records. A session ends
-//! when the member closes it or loses its connection. Its records are released then.
+//! Share sessions track the partitions that a member fetches from this broker or has acquired records in. A
+//! session ends when the member closes it or disconnects, which releases its records.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub const OPENING_EPOCH: i32 = 0;
 /// The epoch that closes it.
 pub const CLOSING_EPOCH: i32 = -1;
 
-/// Locks that end one after the other are looked at together.
+/// Batches the expiry of locks whose deadlines are close together.
 const SHORTEST_SLEEP: Duration = Duration::from_millis(500);
 
 /// The sessions on this broker, by group and member.
@@ -39,11 +39,11 @@ pub struct Session {
     pub group: Str,
     /// The member's id.
     pub member: Str,
-    /// Cancelled when it is closed, or when the member opens another.
+    /// Canceled when the session is closed or replaced.
     pub ended: CancellationToken,
     /// The epoch of the next request.
     epoch: Mutex<i32>,
-    /// The partitions that the member fetches or holds records of.
+    /// The partitions that the member fetches or has acquired records in.
     pub partitions: Mutex<ShareSessionPartitions>,
 }
 
@@ -52,7 +52,7 @@ impl Sessions {
         Self { most, all: Mutex::default(), closed: Notify::new() }
     }
 
-    /// Returns when there are fewer sessions than the limit.
+    /// Waits until there are fewer sessions than the limit.
     pub async fn has_room(&self) {
         loop {
             // Created before the check, so that no wakeup is lost.
@@ -67,10 +67,11 @@ impl Sessions {
     /// Finds the session of a request that does not open one.
     ///
     /// # Errors
-    /// There is none, or it expects another epoch.
+    /// The session does not exist, or expects another epoch.
     pub fn resume(&self, group: &Str, member: &Str, epoch: i32) -> Result<Arc<Session>, ErrorCode> {
         let session = self.all.lock().get(&(group.clone(), member.clone())).cloned();
         let session = session.ok_or(ErrorCode::ShareSessionNotFound)?;
+
         if epoch != CLOSING_EPOCH {
             let mut expected = session.epoch.lock();
             if *expected != epoch {
@@ -83,7 +84,8 @@ impl Sessions {
 }
 
 impl Sharing {
-    /// Opens a session that lasts as long as the `connection`. The member keeps the records that it holds.
+    /// Opens a session that lasts as long as `connection`. The member keeps the records acquired in its
+    /// previous session.
     ///
     /// # Errors
     /// There are `group.share.max.share.sessions` already.
@@ -96,15 +98,18 @@ impl Sharing {
         let key = (group.clone(), member.clone());
         let (ended, partitions) = Default::default();
         let session = Arc::new(Session { group, member, ended, epoch: Mutex::new(1), partitions });
+
         let mut all = self.sessions.all.lock();
         if all.len() >= self.sessions.most && !all.contains_key(&key) {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
+
         if let Some(former) = all.insert(key, Arc::clone(&session)) {
             former.ended.cancel();
             let held = former.partitions.lock().take_all();
             session.partitions.lock().inherit(held);
         }
+
         let home = Arc::clone(self);
         let watched = Arc::clone(&session);
         tokio::spawn(async move {
@@ -117,12 +122,13 @@ impl Sharing {
         Ok(session)
     }
 
-    /// Ends locks on time, also where nobody fetches any more: the last one may make a dead letter.
+    /// Expires acquisition locks even if no member is fetching, because the last delivery's expiry may
+    /// produce a DLQ record.
     async fn end_locks(&self, session: &Session) {
         loop {
             let limits = self.limits(&session.group);
             let all = session.partitions.lock().with_locks();
-            // No lock that begins now ends sooner, whatever the group's configs become.
+            // A lock acquired now cannot expire sooner than this, even if the group's configs change.
             let latest =
                 clock::monotonic_ms() + i64::from(self.config.group.share.lock_ms.1.0.min(limits.lock_ms));
             let next = all.into_iter().filter_map(|hosted| hosted.expire(&limits)).fold(latest, i64::min);
@@ -130,7 +136,7 @@ impl Sharing {
         }
     }
 
-    /// Ends all sessions: this broker stops, or the cluster serves share groups no more.
+    /// Closes all sessions, when the broker stops or share groups are disabled.
     pub fn close_all(&self) {
         let all: Vec<_> = self.sessions.all.lock().values().cloned().collect();
         all.iter().for_each(|session| self.close(session));
@@ -145,6 +151,7 @@ impl Sharing {
             self.sessions.closed.notify_waiters();
         }
         drop(all);
+
         session.ended.cancel();
         let held = session.partitions.lock().take_all();
         let limits = self.limits(&session.group);

@@ -1,4 +1,4 @@
-//! What lies in a log directory, whatever its `meta.properties` says or lacks.
+//! Inspects the files in a log directory, independently of its `meta.properties`.
 
 use std::io;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use ottla_log::disk::Disk;
 use ottla_quorum::METADATA_DIR;
 
-/// Whether there is a metadata log: records, or a snapshot beyond the one that a directory is formatted with.
+/// Whether the directory has a metadata log: records, or a snapshot other than the one written by formatting.
 pub(super) fn has_metadata(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
     const FIRST: &str = "00000000000000000000-0000000000.checkpoint";
     let is_snapshot = |name: &String| name.ends_with(".checkpoint") && name != FIRST;
@@ -14,12 +14,12 @@ pub(super) fn has_metadata(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
     Ok(list(disk, &metadata)?.iter().any(is_snapshot) || is_written(disk, &metadata)?)
 }
 
-/// Whether nothing at all is there of a metadata log.
+/// Whether the metadata log's directory is missing or empty.
 pub(super) fn is_without_metadata(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
     list(disk, &dir.join(METADATA_DIR)).map(|names| names.is_empty())
 }
 
-/// Whether there is any log with records in it.
+/// Whether any partition in the directory has records.
 pub(super) fn has_records(disk: &dyn Disk, dir: &Path) -> io::Result<bool> {
     let is_partition = |name: &String| {
         name.rsplit_once('-').is_some_and(|(topic, index)| !topic.is_empty() && index.parse::<u32>().is_ok())
@@ -41,7 +41,7 @@ fn is_written(disk: &dyn Disk, partition: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Of what is no directory, or is not there: nothing.
+/// Lists a directory. A missing path or a regular file counts as empty.
 fn list(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<String>> {
     match disk.list(dir) {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {

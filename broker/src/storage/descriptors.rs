@@ -1,11 +1,10 @@
-//! How many files the process may have open, and how many of those its logs get.
+//! Divides the process's file descriptor limit between logs and other uses.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
-/// Raises the soft limit of descriptors to the hard one, as the JVM does for Kafka. Returns how many log
-/// files may stay open at once: three quarters of the limit. The rest is for connections, and for files that
-/// are open for a moment.
+/// Raises the soft descriptor limit to the hard limit, as the JVM does for Kafka. Returns the number of log
+/// files that may stay open: three quarters of the limit. The rest is for connections and short-lived files.
 pub fn log_files() -> usize {
     let mut limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, ..limit };
@@ -20,10 +19,11 @@ pub fn log_files() -> usize {
             }
         }
     }
+
     share(limit.current)
 }
 
-/// How many temporary files slow requests may have open: a quarter of what the logs leave.
+/// The limit on open temporary files for slow requests: a quarter of the descriptors not reserved for logs.
 pub fn spool_files() -> usize {
     (share(getrlimit(Resource::Nofile).current) / 12).max(1)
 }

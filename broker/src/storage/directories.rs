@@ -1,4 +1,5 @@
-//! The log directories of a node that is to start: formatted, all of one node and one cluster, and locked.
+//! Locks a node's log directories at startup, and checks that they are formatted for this node and one
+//! cluster.
 
 use std::fs::File;
 use std::io;
@@ -16,30 +17,30 @@ use super::format::{self, Controllers, FormatError, Plan};
 use super::new_directories::{self, Joining};
 use crate::config::Config;
 
-/// Why the log directories cannot be used.
+/// An error that makes the log directories unusable.
 #[derive(Debug, Error)]
 pub enum StorageError {
-    /// No directory, or not the one with the metadata log, is formatted.
+    /// The metadata log directory is not formatted.
     #[error("log directory {} is not formatted. If this node had data before, first check that its disk is mounted there. {}", path.display(), joining.advice())]
     NotFormatted {
         /// The directory.
         path: PathBuf,
-        /// What this node is in its cluster.
+        /// The node's role, which selects the advice in the message.
         joining: Joining,
     },
-    /// The metadata log is in a directory where the configuration does not look for it.
+    /// The metadata log is not in the configured directory.
     #[error(
         "the metadata log is in {}, but metadata.log.dir (default: the first of log.dirs) is {}: set metadata.log.dir={0}",
         found.display(), configured.display()
     )]
     MetadataElsewhere {
-        /// Where it is.
+        /// The directory that contains it.
         found: PathBuf,
-        /// Where it should be.
+        /// The configured directory.
         configured: PathBuf,
     },
-    /// The only controller, with topics and no metadata: of a broker that used ZooKeeper, or the metadata log
-    /// is gone.
+    /// The only controller has topic data but no metadata log: the broker used ZooKeeper, or the log was
+    /// lost.
     #[error(
         "log directory {} contains records, but the metadata log ({}/__cluster_metadata-0) that defines their topics is missing. Restore it from its previous location or from a backup. If the broker used ZooKeeper, migrate it to KRaft with Kafka 3.9 first. For a new cluster, start with empty directories",
         records.display(), configured.display()
@@ -47,24 +48,24 @@ pub enum StorageError {
     WithoutMetadata {
         /// A directory with records.
         records: PathBuf,
-        /// Where the metadata log should be.
+        /// The configured metadata log directory.
         configured: PathBuf,
     },
-    /// A directory with records that does not say whose they are.
+    /// A directory has records but no `meta.properties`.
     #[error(
         "log directory {} contains records but no meta.properties. Restore that file (version=1, node.id, cluster.id, directory.id). If you reformat instead, the node will not recognize its topics",
         .0.display()
     )]
     Nameless(PathBuf),
-    /// A directory belongs to another cluster than the others, or than was asked for.
+    /// A directory's cluster ID differs from the configured ID or from that of the other directories.
     #[error("{}: cluster.id is {found}, expected {expected}: it belongs to another cluster. Check the \
         cluster ID, log.dirs and which disk is mounted there", path.display())]
     OtherCluster {
         /// The `meta.properties`.
         path: PathBuf,
-        /// What is in it.
+        /// The ID in the file.
         found: String,
-        /// What should be.
+        /// The expected ID.
         expected: String,
     },
     /// A directory belongs to another node.
@@ -73,24 +74,24 @@ pub enum StorageError {
     OtherNode {
         /// The `meta.properties`.
         path: PathBuf,
-        /// What is in it.
+        /// The ID in the file.
         found: i32,
-        /// What should be.
+        /// The configured ID.
         expected: i32,
     },
-    /// Two directories have one id: one is a copy of the other.
+    /// Two directories have the same ID, so one is a copy of the other.
     #[error("{} and {} have the same directory.id: one is a copy of the other. Remove the copy from \
         log.dirs", .0.display(), .1.display())]
     SameDirectory(PathBuf, PathBuf),
-    /// A `meta.properties` without something that it has to have.
+    /// A required entry of `meta.properties` is missing or invalid.
     #[error("{}: {reason}", path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
-        /// What is missing or wrong.
+        /// A description of the problem.
         reason: String,
     },
-    /// Another process has it.
+    /// Another process holds the directory's lock.
     #[error("log directory {} is in use by another process, which holds its .lock file", .0.display())]
     Locked(PathBuf),
     /// Reading or writing a file of the directory failed.
@@ -99,10 +100,10 @@ pub enum StorageError {
     /// Formatting an empty directory failed.
     #[error(transparent)]
     Format(#[from] Box<FormatError>),
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error("{}: {source}", path.display())]
     Io {
-        /// What was accessed.
+        /// The path that was accessed.
         path: PathBuf,
         /// The reason.
         source: io::Error,
@@ -110,12 +111,12 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Whether the system cannot read or write a directory, unlike one that is not what it should be.
+    /// Whether this is an I/O failure, as opposed to unexpected directory contents.
     fn is_of_the_system(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::Log(LogError::Io { .. }))
     }
 
-    /// Whether it is only that the disk is full.
+    /// Whether the error is caused by a full disk.
     pub fn is_no_space(&self) -> bool {
         let full = |source: &io::Error| source.kind() == io::ErrorKind::StorageFull;
         match self {
@@ -129,7 +130,7 @@ impl StorageError {
 /// One log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Directory {
-    /// Where it is.
+    /// The directory's path.
     pub path: PathBuf,
     /// Its `directory.id`.
     pub id: Uuid,
@@ -142,25 +143,25 @@ pub struct Directory {
 pub struct Directories {
     /// The cluster's id.
     pub cluster_id: Str,
-    /// The directories in the order of `log.dirs`, and `metadata.log.dir` last if it is none of them.
+    /// The directories in the order of `log.dirs`, followed by `metadata.log.dir` if it is separate.
     pub all: Vec<Directory>,
-    /// Those of `log.dirs` that cannot be read, and why: the node does without them.
+    /// The unreadable entries of `log.dirs`, with their errors. The node runs without them.
     pub failed: Vec<(PathBuf, StorageError)>,
-    /// `directory.id` of the one with the metadata log.
+    /// The `directory.id` of the metadata log directory.
     pub metadata_id: Uuid,
     node_id: i32,
     _locks: Vec<File>,
 }
 
 impl Directories {
-    /// Locks the directories and reads what they are. Empty ones are formatted if the configuration says so;
-    /// otherwise nothing is written: a directory that is new beside formatted ones waits for
-    /// [`Directories::complete`]. One that the system cannot read is left out, unless the metadata log is to
-    /// be in it.
+    /// Locks the directories and reads their `meta.properties`. If all are empty and `format_if_empty` is
+    /// set, formats them. Otherwise nothing is written: a new directory alongside formatted ones is left for
+    /// [`Directories::complete`]. An unreadable directory is skipped, unless it is the metadata log
+    /// directory.
     ///
     /// # Errors
-    /// Not formatted, of another node or cluster, or in use; or no directory for records can be read, or not
-    /// the one with the metadata log.
+    /// The directories are unformatted, in use, or belong to another node or cluster. Also fails if the
+    /// metadata log directory or every data directory is unreadable.
     pub fn open(config: &Config, disk: &dyn Disk, now: TimestampMs) -> Result<Directories, StorageError> {
         let mut locks = Vec::new();
         let mut paths = Vec::new();
@@ -179,11 +180,13 @@ impl Directories {
                 Err(error) => return Err(error),
             }
         }
+
         if failed.len() == config.log_dirs.len()
             && let Some((_, error)) = failed.pop()
         {
             return Err(error);
         }
+
         let mut found = read_all(disk, &paths)?;
         new_directories::check_metadata_place(config, disk, &paths)?;
         if failed.is_empty() && found.iter().all(|(_, meta)| meta.is_none()) && config.format_if_empty {
@@ -191,11 +194,13 @@ impl Directories {
             format::run(&plan(config)?, disk, now).map_err(Box::new)?;
             found = read_all(disk, &paths)?;
         }
+
         if found.iter().any(|(path, meta)| meta.is_none() && *path == config.metadata_log_dir) {
             new_directories::check_nameless(disk, std::slice::from_ref(&config.metadata_log_dir))?;
         }
         new_directories::check_metadata(config, disk, &paths)?;
         let cluster_id = check(config, &found)?;
+
         let all =
             found.into_iter().map(|(path, meta)| directory(path, meta)).collect::<Result<Vec<_>, _>>()?;
         check_different(&all)?;
@@ -211,9 +216,8 @@ impl Directories {
         })
     }
 
-    /// Writes the `meta.properties` of directories that are new, or have no id yet. To be called when the
-    /// metadata proved to be of a kind that this broker can read, so that a refused directory is left as it
-    /// was.
+    /// Writes `meta.properties` for directories that are new or have no ID yet. Call this only after the
+    /// metadata has proved readable, so that a rejected directory stays untouched.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -227,6 +231,7 @@ impl Directories {
                 );
                 MetaProperties::default()
             });
+
             meta.cluster_id = Some(self.cluster_id.to_string());
             meta.node_id = Some(self.node_id);
             meta.directory_id = Some(directory.id.to_string());
@@ -237,7 +242,7 @@ impl Directories {
     }
 }
 
-/// `log.dirs`, and `metadata.log.dir` if it is none of them.
+/// `log.dirs`, plus `metadata.log.dir` if it is separate.
 pub(super) fn paths(config: &Config) -> Vec<PathBuf> {
     let mut paths = config.log_dirs.clone();
     if !paths.contains(&config.metadata_log_dir) {
@@ -253,7 +258,7 @@ pub(super) fn read_all(disk: &dyn Disk, paths: &[PathBuf]) -> Result<Vec<Found>,
     paths.iter().map(read).collect()
 }
 
-/// How a node that may format its own directories does so.
+/// The options for automatically formatting empty directories.
 fn plan(config: &Config) -> Result<Plan<'_>, StorageError> {
     let cluster_id = match &config.cluster_id {
         Some(id) => id.clone(),
@@ -262,6 +267,7 @@ fn plan(config: &Config) -> Result<Plan<'_>, StorageError> {
             random.map_err(|source| StorageError::Io { path: "/dev/urandom".into(), source })?.to_string()
         }
     };
+
     let controllers =
         if config.quorum.voters.is_empty() { Controllers::Standalone } else { Controllers::Configured };
     Ok(Plan {
@@ -275,8 +281,8 @@ fn plan(config: &Config) -> Result<Plan<'_>, StorageError> {
     })
 }
 
-/// All formatted directories are of this node and of one cluster, and the one with the metadata log is among
-/// them.
+/// Checks that the metadata log directory is formatted, and that all formatted directories belong to this
+/// node and one cluster. Returns the cluster ID.
 fn check(config: &Config, found: &[Found]) -> Result<String, StorageError> {
     let mut cluster = config.cluster_id.clone();
     for (path, meta) in found {
@@ -306,6 +312,7 @@ pub(super) fn check_one(
         |key: &str| StorageError::Malformed { path: file.clone(), reason: format!("{key} is missing") };
     let found = meta.cluster_id.clone().ok_or_else(|| missing("cluster.id"))?;
     let node_id = meta.node_id.ok_or_else(|| missing("node.id"))?;
+
     if let Some(expected) = expected.filter(|expected| *expected != found) {
         return Err(StorageError::OtherCluster { path: file, found, expected });
     }
@@ -320,6 +327,7 @@ fn directory(path: PathBuf, meta: Option<MetaProperties>) -> Result<Directory, S
         let id = random_uuid().map_err(|source| StorageError::Io { path: path.clone(), source })?;
         return Ok(Directory { path, id, is_new: true });
     };
+
     match text.parse::<Uuid>() {
         Ok(id) if !id.is_zero() => Ok(Directory { path, id, is_new: false }),
         _ => Err(StorageError::Malformed {
@@ -338,12 +346,13 @@ fn check_different(all: &[Directory]) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Takes `.lock` as Kafka does, so that each keeps out the other.
+/// Locks `.lock` the same way as Apache Kafka, so that the two exclude each other.
 fn lock(disk: &dyn Disk, dir: &Path) -> Result<File, StorageError> {
     let path = dir.join(".lock");
     let failed = |source: io::Error| StorageError::Io { path: path.clone(), source };
     disk.create_dir_all(dir).map_err(failed)?;
     let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(failed)?;
+
     match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(file),
         Err(rustix::io::Errno::AGAIN | rustix::io::Errno::ACCESS) => {

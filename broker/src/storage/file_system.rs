@@ -1,11 +1,11 @@
-//! Room on the file systems that log directories lie on: `ottla.disk.reserve.bytes`.
+//! Tracks free space on the file systems of the log directories, and enforces `ottla.disk.reserve.bytes`.
 //!
 //! Clients may write while more than the reserve is free. Coordinators (offsets, groups) and the cleaner may
-//! use the first half of the reserve. The second half is for what must never fail for want of room: the
-//! metadata log, checkpoints, deletions. Other programs do not keep to this. So a file without content,
-//! `.ottla-reserve`, holds some blocks, which are let go when nothing else is left.
+//! use the first half of the reserve. The second half is for writes that must never run out of space: the
+//! metadata log, checkpoints and deletions. Other programs ignore the reserve, so an emergency file,
+//! `.ottla-reserve`, preallocates some blocks and is deleted when the disk is completely full.
 //!
-//! The broker asks every second how much is free, and counts all appends in between.
+//! The broker queries the free space every second, and subtracts all appends in between.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,19 +16,17 @@ use ottla_log::disk::{Disk, OpenMode, Space};
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
-/// Holds the last blocks.
+/// The emergency reserve file.
 const LAST_BLOCKS: &str = ".ottla-reserve";
-/// The reserve where none is set: this part of the file system, ...
+/// The default reserve is the file system's size divided by this.
 const PART: u64 = 20;
-/// ... but at most so many bytes.
 const MOST: u64 = 1 << 30;
-/// Bytes that [`LAST_BLOCKS`] holds at most.
 const HELD: u64 = 16 << 20;
 
-/// Bytes left where nothing is known, or nothing is kept back.
+/// The headroom while free space is unknown or the reserve is disabled.
 const PLENTY: i64 = i64::MAX / 2;
 
-/// Who wants to write.
+/// The origin of a write, which determines whether it may use the reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Writer {
     /// A producer.
@@ -44,9 +42,9 @@ pub struct FileSystem {
     /// A directory on it.
     dir: PathBuf,
     device: u64,
-    /// Bytes kept back, if that is set; 0 switches everything off.
+    /// The configured reserve in bytes. 0 disables the reserve.
     configured: Option<u64>,
-    /// Bytes above the reserve; negative when it is being used.
+    /// Free bytes above the reserve. Negative while the reserve is in use.
     left: AtomicI64,
     available: AtomicI64,
     reserve: AtomicI64,
@@ -55,7 +53,7 @@ pub struct FileSystem {
     held: Mutex<Held>,
 }
 
-/// What is known of [`LAST_BLOCKS`].
+/// Whether [`RESERVE_FILE`] is allocated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Held {
     Unknown,
@@ -64,7 +62,7 @@ enum Held {
 }
 
 impl FileSystem {
-    /// The file system of `dir`, not looked at yet: everybody may write.
+    /// The file system of `dir`. All writes are allowed until the first space check.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, configured: Option<u64>) -> Arc<Self> {
         Arc::new(Self {
             device: disk.space(dir).map_or(0, |space| space.device),
@@ -85,7 +83,7 @@ impl FileSystem {
         self.device
     }
 
-    /// One for each file system below `dirs`, in their order: directories on the same one share it.
+    /// The file system of each of `dirs`, in order. Directories on the same device share an instance.
     pub fn below(disk: &Arc<dyn Disk>, dirs: &[PathBuf], configured: Option<u64>) -> Vec<Arc<Self>> {
         let mut known: Vec<(Option<u64>, Arc<Self>)> = Vec::new();
         for dir in dirs {
@@ -100,12 +98,13 @@ impl FileSystem {
         known.into_iter().map(|(_, file_system)| file_system).collect()
     }
 
-    /// Counts bytes that are about to be written; false if they may not be.
+    /// Accounts for bytes that are about to be written. Returns false if the write must be rejected.
     pub fn take(&self, bytes: usize, writer: Writer) -> bool {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         if writer == Writer::Client && self.is_low() {
             return false;
         }
+
         let floor = match writer {
             Writer::Client => 0,
             Writer::Coordinator => -(self.reserve.load(Ordering::Relaxed) / 2),
@@ -118,33 +117,34 @@ impl FileSystem {
         taken
     }
 
-    /// Whether so many bytes may be written besides; they are not counted.
+    /// Whether `bytes` more would leave half of the reserve free. Does not account for them.
     pub fn has_room_for(&self, bytes: u64) -> bool {
         let half = self.reserve() / 2;
         self.left.load(Ordering::Relaxed).saturating_sub(signed(bytes)) >= -half
     }
 
-    /// Whether clients are refused.
+    /// Whether client writes are being rejected.
     pub fn is_low(&self) -> bool {
         self.low.load(Ordering::Relaxed)
     }
 
-    /// Whether it is over 75% full, which is when a retention hold gives way. Waits for the disk.
+    /// Whether the file system is over 75% full, at which point retention holds are overridden. Blocks on
+    /// disk I/O.
     pub fn is_mostly_full(&self) -> bool {
         self.space().is_ok_and(Space::is_mostly_full)
     }
 
-    /// Bytes kept back.
+    /// The size of the reserve in bytes.
     pub fn reserve(&self) -> i64 {
         self.reserve.load(Ordering::Relaxed)
     }
 
-    /// Bytes that can be written in all, as of the last look.
+    /// The free bytes at the last check, including the reserve.
     pub fn available(&self) -> i64 {
         self.available.load(Ordering::Relaxed)
     }
 
-    /// Before anything is written: where nothing is left, lets go of the last blocks.
+    /// Releases the emergency reserve file if the disk is full. Call this at startup, before any write.
     pub fn look_at_start(&self) {
         match self.space() {
             Ok(space) => self.let_go_if_full(space),
@@ -157,17 +157,18 @@ impl FileSystem {
         }
     }
 
-    /// Finds out what is free. Not on a task of the runtime.
+    /// Refreshes the free space. Blocks, so it must not run on an async task.
     pub fn look(&self) {
         let space = match self.space() {
             Ok(space) => space,
-            // A disk that has died is found out by those who read and write.
+            // Reads and writes detect a failed disk, so only warn here.
             Err(error) => {
                 warn!(directory = %self.dir.display(), %error, "failed to query free disk space; \
                      a full disk may go unnoticed until the check succeeds");
                 return;
             }
         };
+
         let reserve = self.reserve_of(space);
         let left =
             if reserve == 0 { PLENTY } else { signed(space.available).saturating_sub(signed(reserve)) };
@@ -175,13 +176,14 @@ impl FileSystem {
         self.reserve.store(signed(reserve), Ordering::Relaxed);
         self.left.store(left, Ordering::Relaxed);
 
-        // A refusal is outdated if space has been freed since.
+        // A rejection is outdated if space has been freed since.
         let has_grown = signed(space.available).saturating_sub(before) > signed(reserve / 16);
         let refused = self.refused.swap(false, Ordering::Relaxed) && !has_grown;
         let was_low = self.is_low();
-        // A little more than the reserve, so that the answer does not change every second.
+        // Recovery requires slightly more than the reserve, so that the state does not flap.
         let low = if was_low { left < signed(reserve / 16) } else { reserve > 0 && (left < 0 || refused) };
         self.low.store(low, Ordering::Relaxed);
+
         let available = space.available;
         let directory = self.dir.display();
         if low && !was_low {
@@ -189,6 +191,7 @@ impl FileSystem {
         } else if was_low && !low {
             info!(%directory, available, reserve, "disk space recovered: accepting produce requests again");
         }
+
         self.let_go_if_full(space);
         if !low && space.available > reserve.saturating_add(held(reserve)) {
             self.hold(held(reserve));
@@ -199,12 +202,12 @@ impl FileSystem {
         self.disk.space(&self.dir)
     }
 
-    /// File systems that do not say how large they are get none by default.
+    /// A file system that does not report its size has no reserve by default.
     fn reserve_of(&self, space: Space) -> u64 {
         self.configured.unwrap_or_else(|| (space.total / PART).min(MOST))
     }
 
-    /// Gives the last blocks to those that must be able to write.
+    /// Deletes the emergency reserve file if the disk is full, so that essential writes succeed.
     fn let_go_if_full(&self, space: Space) {
         let path = self.dir.join(LAST_BLOCKS);
         let mut held_now = self.held.lock();
@@ -213,6 +216,7 @@ impl FileSystem {
         if !full || *held_now == Held::No {
             return;
         }
+
         let there = self.disk.len(&path).map(|len| len.is_some());
         match there.and_then(|there| self.disk.remove_file(&path).map(|()| there)) {
             Ok(there) => {
@@ -237,6 +241,7 @@ impl FileSystem {
         if *held == Held::Yes || bytes == 0 {
             return;
         }
+
         let path = self.dir.join(LAST_BLOCKS);
         let file = self.disk.open(&path, OpenMode::Create);
         match file.and_then(|file| file.reserve(bytes)) {
@@ -244,14 +249,15 @@ impl FileSystem {
             Err(error) => {
                 warn!(file = %path.display(), %error, "failed to allocate the emergency disk reserve file; \
                      retrying at the next disk space check");
-                // Not there or without blocks: either is as good as none, and the next look tries again.
+                // A file without blocks is useless, so it does not matter if removing it fails. The next
+                // check retries.
                 drop(self.disk.remove_file(&path));
             }
         }
     }
 }
 
-/// How much of a reserve lies in [`LAST_BLOCKS`].
+/// The part of `reserve` that is preallocated in [`RESERVE_FILE`].
 fn held(reserve: u64) -> u64 {
     (reserve / 8).min(HELD)
 }
@@ -279,21 +285,26 @@ mod tests {
     fn clients_stop_at_the_reserve_and_coordinators_at_half_of_it() {
         let (_dir, disk, file_system) = file_system(Some(8 << 20));
         assert!(file_system.take(100 * MB, Writer::Client), "not looked at yet");
+
         disk.set_space_left(Some(11 * MB));
         file_system.look();
         let left = 11 * MB - MB - 8 * MB;
         assert!(disk.root().join(LAST_BLOCKS).exists(), "an eighth of it is held");
+
         file_system.look();
         assert!(file_system.take(left - 1, Writer::Client));
         assert!(!file_system.take(2, Writer::Client), "counted without another look");
         assert!(file_system.take(4 * MB, Writer::Coordinator));
         assert!(!file_system.take(2, Writer::Coordinator));
+
         disk.set_space_left(Some(7 * MB));
         file_system.look();
         assert!(file_system.is_low() && !file_system.take(0, Writer::Client));
+
         disk.set_space_left(Some(8 * MB + 10));
         file_system.look();
         assert!(file_system.is_low(), "not yet: the answer would change with every batch");
+
         disk.set_space_left(Some(9 * MB));
         file_system.look();
         assert!(!file_system.is_low() && file_system.take(100, Writer::Client));
@@ -320,18 +331,23 @@ mod tests {
         disk.set_space_left(Some(20 * MB));
         file_system.look();
         assert!(held());
+
         disk.set_space_left(Some(2 * MB));
         file_system.look();
         assert!(held() && file_system.is_low(), "there is some left for those who make room");
+
         disk.set_space_left(Some(MB - 1));
         file_system.look();
         assert!(!held());
+
         disk.set_space_left(Some(8 * MB));
         file_system.look();
         assert!(!held(), "the reserve comes first");
+
         disk.set_space_left(Some(20 * MB));
         file_system.look();
         assert!(held());
+
         let next = FileSystem::new(Arc::new(disk.clone()), dir.path(), Some(8 << 20));
         disk.set_space_left(Some(0));
         next.look_at_start();
@@ -344,6 +360,7 @@ mod tests {
         disk.set_space_left(Some(10));
         off.look();
         assert!(!off.is_low() && off.take(10, Writer::Client));
+
         let (_dir, _disk, default) = file_system(None);
         default.look();
         let total = ottla_log::disk::StdDisk.space(default.dir.as_path()).expect("a file system").total;

@@ -1,4 +1,4 @@
-//! Users that a cluster begins with, so that nodes can call each other by SCRAM from the first start
+//! A cluster's initial SCRAM users, which let nodes authenticate to each other from the first start
 //! (KIP-900): `--add-scram 'SCRAM-SHA-256=[name=ada,password=secret]'`.
 
 use std::collections::BTreeMap;
@@ -14,10 +14,9 @@ use ottla_wire::records::metadata::UserScramCredentialRecord;
 
 use crate::config::Mechanism;
 
-/// Bytes of a salt.
 const SALT: usize = 24;
 
-/// A user with what is stored of the password.
+/// A user name with its SCRAM credential.
 #[derive(Debug, Clone)]
 pub struct FirstUser {
     mechanism: Mechanism,
@@ -29,7 +28,7 @@ impl FirstUser {
     /// Reads `MECHANISM=[name=…,password=…,iterations=…,salt=…,saltedpassword=…]`. Values may be quoted.
     ///
     /// # Errors
-    /// What is missing or wrong. The message has no password.
+    /// Describes the missing or invalid field. The message never contains the password.
     pub fn parse(text: &str) -> Result<Self, String> {
         const FORM: &str = "must be SCRAM-SHA-256=[name=ada,password=secret], or the same with SCRAM-SHA-512";
         let (mechanism, fields) = text.split_once('=').ok_or(FORM)?;
@@ -37,6 +36,7 @@ impl FirstUser {
             Mechanism::from_name(mechanism.trim()).filter(|it| *it != Mechanism::Plain).ok_or(FORM)?;
         let fields = fields.trim().strip_prefix('[').and_then(|it| it.strip_suffix(']')).ok_or(FORM)?;
         let mut fields = self::fields(fields).ok_or(FORM)?;
+
         let mut take = |name: &str| fields.remove(name);
         let name = take("name").filter(|name| !name.is_empty()).ok_or("name is missing")?;
         let password = take("password");
@@ -48,6 +48,7 @@ impl FirstUser {
         let bytes =
             |text: String| BASE64.decode(text).map_err(|_| "salt and saltedpassword must be base64-encoded");
         let salt = take("salt").map(bytes).transpose()?;
+
         let credential = match (password, salted, salt) {
             (Some(_), Some(_), _) => {
                 return Err("password and saltedpassword are mutually exclusive".to_owned());
@@ -64,22 +65,24 @@ impl FirstUser {
                 ScramCredential::of_password(mechanism, &password, salt, iterations)
             }
         };
+
         match fields.keys().next() {
             Some(unknown) => Err(format!("unknown field {unknown}")),
             None => Ok(Self { mechanism, name, credential }),
         }
     }
 
-    /// The record that makes the user.
+    /// The metadata record that creates the user.
     ///
     /// # Errors
-    /// The release knows no such users.
+    /// The metadata version does not support SCRAM.
     pub(super) fn record(&self, level: MetadataVersion) -> Result<VersionedRecord, String> {
         if !level.has_scram() {
             return Err(format!(
                 "metadata.version {level} does not support SCRAM: --add-scram requires release 3.5 or later"
             ));
         }
+
         let ScramCredential { salt, stored_key, server_key, iterations } = self.credential.clone();
         let record = UserScramCredentialRecord {
             name: Str::from(self.name.as_str()),
@@ -102,7 +105,7 @@ fn random_salt() -> Result<Vec<u8>, String> {
     Ok(salt)
 }
 
-/// Fields by name: `a=b,c="d,e"`.
+/// Parses fields of the form `a=b,c="d,e"`.
 fn fields(text: &str) -> Option<BTreeMap<String, String>> {
     let mut fields = BTreeMap::new();
     let mut rest = text.trim();
@@ -112,11 +115,13 @@ fn fields(text: &str) -> Option<BTreeMap<String, String>> {
             Some(quoted) => quoted.split_once('"')?,
             None => after.split_at(after.find(',').unwrap_or(after.len())),
         };
+
         let after = after.trim_start();
         let next = after.strip_prefix(',').unwrap_or(after);
         if next.len() == after.len() && !after.is_empty() {
             return None;
         }
+
         fields.insert(name.trim().to_owned(), value.trim().to_owned());
         rest = next.trim_start();
     }
@@ -133,6 +138,7 @@ mod tests {
         let same = FirstUser::parse("SCRAM-SHA-256=[ name=alice, iterations=8192, password=alice-secret, salt=MWx2NHBkbnc0ZndxN25vdGN4bTB5Y3g0Mw== ]").unwrap();
         assert_eq!((&*salted.name, salted.credential.iterations), ("alice", 8192));
         assert_eq!((same.credential.stored_key.len(), same.credential.server_key.len()), (32, 32));
+
         let comma = FirstUser::parse("SCRAM-SHA-512=[name=\"a,b\",password=\"x=,y\"]").unwrap();
         assert_eq!(
             (&*comma.name, comma.credential.iterations, comma.credential.salt.len()),

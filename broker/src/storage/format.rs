@@ -1,7 +1,6 @@
-//! `format`: writes into empty log directories what makes them this node's in a cluster, the same files as
-//! `kafka-storage format`: `meta.properties`, `bootstrap.checkpoint` with the feature levels that the cluster
-//! begins with, and for a controller of a new dynamic quorum the first snapshot of the metadata log with the
-//! voters.
+//! The `format` command. It writes the same files to empty log directories as `kafka-storage format`:
+//! `meta.properties`, `bootstrap.checkpoint` with the initial feature levels, and, for a controller of a new
+//! dynamic quorum, the first metadata snapshot with the voters.
 
 use std::path::PathBuf;
 
@@ -24,49 +23,49 @@ use super::{contents, new_directories};
 use crate::config::Config;
 use crate::storage::FormatArgs;
 
-/// Why nothing, or not everything, was formatted.
+/// An error that prevented or interrupted formatting.
 #[derive(Debug, Error)]
 pub enum FormatError {
     /// A directory is formatted already.
     #[error("log directory {} is already formatted: use --ignore-formatted to skip it and format the others", .0.display())]
     AlreadyFormatted(PathBuf),
-    /// The cluster id is not acceptable.
+    /// The cluster ID is invalid.
     #[error(
         "{0:?} is not a valid cluster ID. For an existing cluster, copy cluster.id from any node's meta.properties. For a new cluster, run `ottla-broker random-uuid`"
     )]
     ClusterId(String),
-    /// It is not said who the first voters are.
+    /// The initial voters are not specified.
     #[error(
         "controller.quorum.voters is not set, so a quorum option is required. To join an existing cluster, use --no-initial-controllers. Only for a new cluster, use --standalone on its first node, or the same --initial-controllers on all initial controllers"
     )]
     NoControllers,
-    /// Voters are configured and given.
+    /// A quorum option was passed although `controller.quorum.voters` is set.
     #[error(
         "controller.quorum.voters defines a static quorum: omit --standalone, --initial-controllers and --no-initial-controllers"
     )]
     StaticVoters,
-    /// A new quorum would know nothing of what is there.
+    /// A directory has records whose topics a new quorum would not know.
     #[error(
         "log directory {} contains records: --standalone or --initial-controllers would create a new cluster without their topics. To join an existing cluster, use --no-initial-controllers. For a new cluster, start with empty directories",
         .0.display()
     )]
     HasRecords(PathBuf),
-    /// `--initial-controllers` is malformed or does not fit this node.
+    /// `--initial-controllers` is malformed or inconsistent with this node's configuration.
     #[error("--initial-controllers: {0}")]
     InitialControllers(String),
     /// There is no such release.
     #[error("unknown release {0}: supported versions are {first} to {last}", first = MetadataVersion::MINIMUM, last = MetadataVersion::LATEST)]
     Release(String),
-    /// A feature or level that this broker does not serve.
+    /// This broker does not support a feature or level.
     #[error(transparent)]
     Feature(#[from] FeatureError),
-    /// The release knows no users.
+    /// The release does not support SCRAM users.
     #[error("{0}")]
     Users(String),
-    /// Two settings of features contradict each other.
+    /// Two feature settings conflict.
     #[error("{0}")]
     Features(String),
-    /// A directory is of another node or cluster, or cannot be read.
+    /// A directory belongs to another node or cluster, or cannot be read.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// A checkpoint cannot be written.
@@ -75,44 +74,44 @@ pub enum FormatError {
     /// A file of the directory cannot be written.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
 
-/// Who votes in the quorum of a new cluster.
+/// The source of the quorum's initial voters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Controllers {
-    /// Those of `controller.quorum.voters`: a quorum of the static kind.
+    /// A static quorum, from `controller.quorum.voters`.
     Configured,
     /// This node alone.
     Standalone,
-    /// It is not written here.
+    /// No voters are written, because the node joins an existing quorum.
     Elsewhere,
     /// `id@host:port:directory-id,…`
     Initial(String),
 }
 
-/// What is to be done.
+/// The parameters of formatting.
 #[derive(Debug)]
 pub struct Plan<'a> {
     /// The node's configuration.
     pub config: &'a Config,
-    /// Id of the cluster.
+    /// The cluster ID.
     pub cluster_id: String,
-    /// The first voters.
+    /// The initial voters.
     pub controllers: Controllers,
-    /// Release that the feature levels are of; the newest if none.
+    /// The release that determines the default feature levels. Defaults to the latest.
     pub release: Option<String>,
-    /// Levels of single features.
+    /// Overrides for individual features.
     pub features: Vec<(String, i16)>,
-    /// Users that the cluster begins with.
+    /// The initial SCRAM users.
     pub users: Vec<FirstUser>,
-    /// Whether formatted directories are passed over.
+    /// Whether to skip directories that are already formatted.
     pub ignore_formatted: bool,
 }
 
-/// Runs the command with options from the command line; says what was done.
+/// Runs the command with options from the command line. Returns the lines to print.
 ///
 /// # Errors
 /// See [`FormatError`].
@@ -153,6 +152,7 @@ fn controllers(args: &FormatArgs, config: &Config) -> Result<Controllers, Format
 pub fn run(plan: &Plan<'_>, disk: &dyn Disk, now: TimestampMs) -> Result<Vec<String>, FormatError> {
     check_cluster_id(&plan.cluster_id)?;
     let bootstrap = bootstrap(plan)?;
+
     let paths = directories::paths(plan.config);
     let mut empty = Vec::new();
     for (path, meta) in directories::read_all(disk, &paths)? {
@@ -169,6 +169,7 @@ pub fn run(plan: &Plan<'_>, disk: &dyn Disk, now: TimestampMs) -> Result<Vec<Str
     if empty.is_empty() {
         return Ok(vec!["all log directories are already formatted".into()]);
     }
+
     new_directories::check_metadata_place(plan.config, disk, &paths)?;
     let metadata_id = random_uuid()?;
     let voters = voters(plan, metadata_id)?;
@@ -180,18 +181,19 @@ pub fn run(plan: &Plan<'_>, disk: &dyn Disk, now: TimestampMs) -> Result<Vec<Str
             }
         }
     }
-    // The directory of the metadata log comes last: with it the node counts as formatted.
+
+    // Format the metadata log directory last, because it determines whether the node counts as formatted.
     empty.sort_by_key(|path| *path == plan.config.metadata_log_dir);
     empty.into_iter().map(|path| format_one(plan, disk, now, path, &bootstrap, &voters)).collect()
 }
 
-/// The first voters with this node's directory id.
+/// The initial voters and this node's directory ID.
 struct FirstVoters {
     set: Option<VoterSet>,
     directory_id: Uuid,
 }
 
-/// `meta.properties` comes last: a directory that was left half done is formatted again.
+/// Writes `meta.properties` last, so that a partially formatted directory is formatted again.
 fn format_one(
     plan: &Plan<'_>,
     disk: &dyn Disk,
@@ -206,6 +208,7 @@ fn format_one(
     if let Some(set) = voters.set.as_ref().filter(|_| is_metadata) {
         bootstrap::write_first_voters(disk, &path, set, now.0)?;
     }
+
     let directory_id = if is_metadata { voters.directory_id } else { random_uuid()? };
     let meta = MetaProperties {
         cluster_id: Some(plan.cluster_id.clone()),
@@ -214,11 +217,12 @@ fn format_one(
         ..MetaProperties::default()
     };
     meta.write(disk, &path)?;
+
     let level = bootstrap.metadata_version().map(|version| version.to_string()).unwrap_or_default();
     Ok(format!("formatted {} with metadata.version {level}", path.display()))
 }
 
-/// Kafka takes any text; a property file, a header and a label have to hold it.
+/// Kafka accepts any string, but the ID must be usable in a properties file, a header and a label.
 fn check_cluster_id(id: &str) -> Result<(), FormatError> {
     let fits = |c: char| c.is_ascii_graphic() && !matches!(c, '"' | '\\');
     if id.is_empty() || id.len() > 128 || !id.chars().all(fits) {
@@ -227,8 +231,8 @@ fn check_cluster_id(id: &str) -> Result<(), FormatError> {
     Ok(())
 }
 
-/// The features with which a cluster begins, as in Kafka: name, and each level with the `metadata.version`
-/// from which on (4.0-IV0 and -IV2, 4.2-IV0 and -IV1, 4.4-IV0).
+/// The default features, as in Kafka. Each level is paired with the first `metadata.version` in which it is
+/// the default (4.0-IV0 and -IV2, 4.2-IV0 and -IV1, 4.4-IV0).
 const BY_DEFAULT: [(&str, &[(i16, i16)]); 4] = [
     (features::GROUP_VERSION, &[(1, 22)]),
     (features::SHARE_VERSION, &[(1, 28), (2, 31)]),
@@ -236,12 +240,13 @@ const BY_DEFAULT: [(&str, &[(i16, i16)]); 4] = [
     (features::TRANSACTION_VERSION, &[(2, 24)]),
 ];
 
-/// The feature levels that the cluster begins with: only features that work here are finalised.
+/// Builds the bootstrap records. Only features that this broker supports are finalized.
 fn bootstrap(plan: &Plan<'_>) -> Result<Bootstrap, FormatError> {
     let release = match &plan.release {
         Some(name) => MetadataVersion::from_name(name).ok_or_else(|| FormatError::Release(name.clone()))?,
         None => MetadataVersion::LATEST,
     };
+
     let mut level = release;
     let mut others = Vec::new();
     for (name, wanted) in &plan.features {
@@ -258,6 +263,7 @@ fn bootstrap(plan: &Plan<'_>) -> Result<Bootstrap, FormatError> {
             _ => {}
         }
     }
+
     for (feature, levels) in BY_DEFAULT {
         if let Some((default, _)) = levels.iter().rfind(|(_, from)| level.level() >= *from)
             && plan.features.iter().all(|(chosen, _)| chosen != feature)
@@ -265,22 +271,25 @@ fn bootstrap(plan: &Plan<'_>) -> Result<Bootstrap, FormatError> {
             others.push(bootstrap::feature_level(feature, *default));
         }
     }
+
     let mut bootstrap = Bootstrap::at(level);
     bootstrap.records.extend(others);
     for user in &plan.users {
         bootstrap.records.push(user.record(level).map_err(FormatError::Users)?);
     }
+
     dependencies::check(|name| bootstrap.level(name))
         .map_err(|unmet| FormatError::Features(unmet.to_string()))?;
     Ok(bootstrap)
 }
 
-/// `kraft.version` follows from the kind of voters, and is not in the bootstrap records.
+/// `kraft.version` depends on whether the quorum is static or dynamic, and is not in the bootstrap records.
 fn check_kraft_version(plan: &Plan<'_>, level: i16) -> Result<(), FormatError> {
     let is_static = plan.controllers == Controllers::Configured;
     if is_static == (level == 0) {
         return Ok(());
     }
+
     Err(FormatError::Features(if is_static {
         "kraft.version=1 cannot be used when controller.quorum.voters is set: omit the feature".into()
     } else {
@@ -307,8 +316,8 @@ fn voters(plan: &Plan<'_>, directory_id: Uuid) -> Result<FirstVoters, FormatErro
     }
 }
 
-/// Reads `id@host:port:directory-id,…`; this node's directory id is the one given there. A broker that is no
-/// controller may be told too, and knows then whom to follow.
+/// Parses `id@host:port:directory-id,…`. A controller uses the directory ID from its entry. A broker-only
+/// node may be given the list too, to find the quorum, and uses `fallback_id`.
 fn initial_voters(config: &Config, list: &str, other: Uuid) -> Result<FirstVoters, String> {
     let listener = config.controller_listener_names.first().map(ToString::to_string).unwrap_or_default();
     let mut set = VoterSet::default();
@@ -320,6 +329,7 @@ fn initial_voters(config: &Config, list: &str, other: Uuid) -> Result<FirstVoter
         }
         set = set.with(voter);
     }
+
     let own = set.get(config.node_id).map(|voter| voter.directory_id);
     match own {
         Some(directory_id) if config.roles.controller => Ok(FirstVoters { set: Some(set), directory_id }),
@@ -340,6 +350,7 @@ fn initial_voter(entry: &str, listener: &str) -> Option<Voter> {
     let (address, directory_id) = rest.rsplit_once(':')?;
     let (host, port) = address.rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+
     let endpoint =
         VoterEndpoint { name: Str::from(listener), host: Str::from(host), port: port.parse().ok()? };
     let id = id.parse().ok().filter(|id| *id >= 0)?;

@@ -43,7 +43,7 @@ fn feature_and_level(text: &str) -> Result<(String, i16), String> {
     Ok((feature, level.parse().map_err(|_| format!("{level:?} is not a valid feature level"))?))
 }
 
-/// Both sides of an option's `KEY=VALUE`.
+/// Parses an option of the form `KEY=VALUE`.
 pub(crate) fn key_and_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.trim().to_owned())),

@@ -1,6 +1,5 @@
-//! Log directories as a whole: which node and cluster they belong to (`meta.properties`), preparing empty
-//! ones (`format`, `random-uuid`), keeping other processes out while this one runs, and room on the file
-//! systems below.
+//! Log directory management: node and cluster identity (`meta.properties`), formatting (`format`,
+//! `random-uuid`), locking against other processes, and free disk space.
 
 mod contents;
 pub mod descriptors;

@@ -1,5 +1,5 @@
-//! Directories that look new. A node refuses to begin with them if they are not new at all. Otherwise it says
-//! how to format them without harm to a cluster that already exists.
+//! Checks for directories that appear to be new. A node does not start if they actually contain data. If they
+//! are empty, the error explains how to format them without harming an existing cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -9,14 +9,14 @@ use super::contents;
 use super::directories::StorageError;
 use crate::config::Config;
 
-/// What a node without data is in its cluster. That decides how its directories are formatted.
+/// The role of an unformatted node, which determines how to format its directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Joining {
-    /// A controller among those that vote by agreement (KIP-853).
+    /// A controller in a dynamic quorum (KIP-853).
     Controller,
     /// One of `controller.quorum.voters`.
     StaticVoter,
-    /// No controller.
+    /// A broker-only node.
     Broker,
 }
 
@@ -44,8 +44,8 @@ impl Joining {
     }
 }
 
-/// A node that found no metadata log where it looks would begin without any topic, while all is there in
-/// another directory.
+/// Fails if the metadata log is in a directory other than the configured one. The node would otherwise start
+/// without any topics.
 pub(super) fn check_metadata_place(
     config: &Config,
     disk: &dyn Disk,
@@ -58,6 +58,7 @@ pub(super) fn check_metadata_place(
     if has(configured)? {
         return Ok(());
     }
+
     for found in paths.iter().filter(|path| *path != configured) {
         if has(found)? {
             return Err(StorageError::MetadataElsewhere {
@@ -69,8 +70,8 @@ pub(super) fn check_metadata_place(
     Ok(())
 }
 
-/// Detects a controller that has records but has lost its metadata log. The only controller of a cluster must
-/// not start like that. Any other copies the log from the quorum.
+/// Detects a controller that has records but has lost its metadata log. A cluster's only controller must not
+/// start in that state. Any other controller copies the log from the quorum.
 pub(super) fn check_metadata(
     config: &Config,
     disk: &dyn Disk,
@@ -81,6 +82,7 @@ pub(super) fn check_metadata(
         [only] => only.id == config.node_id,
         _ => false,
     };
+
     let configured = &config.metadata_log_dir;
     let failed = |path: &Path, source| StorageError::Io { path: path.into(), source };
     if !config.roles.controller
@@ -88,6 +90,7 @@ pub(super) fn check_metadata(
     {
         return Ok(());
     }
+
     for records in paths {
         if contents::has_records(disk, records).map_err(|error| failed(records, error))? {
             if is_alone {
@@ -95,6 +98,7 @@ pub(super) fn check_metadata(
                 let configured = configured.clone();
                 return Err(StorageError::WithoutMetadata { records, configured });
             }
+
             tracing::warn!(
                 directory = %configured.display(),
                 "this controller has records but no metadata log, and will copy it from the quorum. Change no \
@@ -107,7 +111,7 @@ pub(super) fn check_metadata(
     Ok(())
 }
 
-/// A directory that is taken for a new one has to be empty.
+/// Checks that directories without `meta.properties` contain no records.
 pub(super) fn check_nameless(disk: &dyn Disk, paths: &[PathBuf]) -> Result<(), StorageError> {
     for path in paths {
         let has = contents::has_records(disk, path);

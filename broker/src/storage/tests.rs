@@ -75,14 +75,17 @@ const FIRST_SNAPSHOT: &str = "__cluster_metadata-0/00000000000000000000-00000000
 fn formatting_writes_what_kafka_writes() {
     let root = TempDir::new().unwrap();
     let config = node(root.path(), &[]);
+
     let said = run(&plan(&config), &StdDisk, NOW).unwrap();
     assert_eq!(said.len(), 2, "{said:?}");
     assert!(said[0].ends_with("/a with metadata.version 4.4-IV2"), "{said:?}");
+
     let a = meta(&root.path().join("a"));
     let b = meta(&root.path().join("b"));
     assert_eq!((a.cluster_id.as_deref(), a.node_id), (Some(CLUSTER), Some(3)));
     assert_eq!((b.cluster_id.as_deref(), b.node_id), (Some(CLUSTER), Some(3)));
     assert_ne!(a.directory_id, b.directory_id);
+
     for dir in ["a", "b"] {
         let found =
             bootstrap::read(&StdDisk, &root.path().join(dir)).unwrap().expect("a bootstrap.checkpoint");
@@ -93,6 +96,7 @@ fn formatting_writes_what_kafka_writes() {
             (2, 1, 5)
         );
     }
+
     assert!(
         !root.path().join("a").join(FIRST_SNAPSHOT).exists(),
         "voters are only where the metadata log is"
@@ -106,9 +110,11 @@ fn a_formatted_directory_is_not_formatted_again() {
     let config = node(root.path(), &[]);
     run(&plan(&config), &StdDisk, NOW).unwrap();
     let before = meta(&root.path().join("a"));
+
     assert!(matches!(run(&plan(&config), &StdDisk, NOW), Err(FormatError::AlreadyFormatted(_))));
     let again = Plan { ignore_formatted: true, ..plan(&config) };
     assert_eq!(run(&again, &StdDisk, NOW).unwrap(), ["all log directories are already formatted"]);
+
     let other = Plan { ignore_formatted: true, cluster_id: "another".into(), ..plan(&config) };
     let error = run(&other, &StdDisk, NOW).unwrap_err().to_string();
     assert!(
@@ -126,8 +132,10 @@ fn it_has_to_be_said_who_the_first_controllers_are() {
         change(&mut args);
         command(&args, &StdDisk, NOW).map(|said| said.join("\n")).unwrap_or_else(|error| error.to_string())
     };
+
     assert!(run(DYNAMIC, &|_| {}).contains("existing cluster, use --no-initial-controllers. Only for a new"));
     assert!(run(STATIC, &|args| args.standalone = true).contains("omit --standalone"));
+
     let initial = |list: &'static str| run(DYNAMIC, &|args| args.initial_controllers = Some(list.into()));
     assert!(initial("1@localhost:9093").contains("ID@HOST:PORT:DIRECTORY"));
     assert!(initial("2@localhost:9093:JEXY6aqzQY-32P5TStzaFg").contains("(node 1) is missing from the list"));
@@ -135,6 +143,7 @@ fn it_has_to_be_said_who_the_first_controllers_are() {
         initial("1@a:1:JEXY6aqzQY-32P5TStzaFg,2@b:1:JEXY6aqzQY-32P5TStzaFg").contains("as another entry")
     );
     assert!(!root.path().join("a").exists(), "nothing is written before everything is checked");
+
     assert!(initial("1@localhost:9093:JEXY6aqzQY-32P5TStzaFg").contains("formatted"));
     assert_eq!(meta(&root.path().join("a")).directory_id.as_deref(), Some("JEXY6aqzQY-32P5TStzaFg"));
     assert!(root.path().join("a").join(FIRST_SNAPSHOT).exists());
@@ -159,6 +168,7 @@ fn every_first_voter_and_every_broker_that_is_told_of_them_begins_with_the_same_
             ..format_args(root.path(), &properties)
         };
         command(&initial, &StdDisk, NOW).unwrap();
+
         snapshots.push(std::fs::read(root.path().join("a").join(FIRST_SNAPSHOT)).unwrap());
         let own = meta(&root.path().join("a")).directory_id.expect("an id");
         assert_eq!(THREE.contains(&format!("{id}@")), THREE.contains(&own), "node {id} has {own}");
@@ -201,6 +211,7 @@ fn feature_levels_are_chosen_and_checked() {
         run(&plan, &StdDisk, NOW).map(|_| ()).map_err(|error| error.to_string())
     };
     let standalone = || Controllers::Standalone;
+
     for (release, features, expected) in [
         (Some("4.5"), &[][..], "unknown release 4.5: supported versions are 3.3-IV3 to 4.4-IV2"),
         (None, &[("metadata.version", 34)], "metadata.version"),
@@ -222,12 +233,14 @@ fn feature_levels_are_chosen_and_checked() {
         let error = with(release, features, standalone()).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
+
     assert!(
         with(None, &[("kraft.version", 1)], Controllers::Configured)
             .unwrap_err()
             .contains("omit the feature")
     );
     assert!(!root.path().join("a").exists());
+
     with(Some("4.2-IV0"), &[("kraft.version", 1), ("transaction.version", 0)], standalone()).unwrap();
     let found = bootstrap::read(&StdDisk, &root.path().join("a")).unwrap().expect("a bootstrap.checkpoint");
     assert_eq!(found.metadata_version().map(|version| version.level()), Some(28));
@@ -251,6 +264,7 @@ fn a_node_formats_its_directories_only_if_it_was_told_no_roles() {
     let opened = Directories::open(&config, &StdDisk, NOW).unwrap();
     assert_eq!(opened.all.len(), 2);
     assert_eq!(meta(&root.path().join("b")).directory_id, Some(opened.metadata_id.to_string()));
+
     let cluster_id = opened.cluster_id.clone();
     drop(opened);
     assert_eq!(Directories::open(&config, &StdDisk, NOW).unwrap().cluster_id, cluster_id);
@@ -260,6 +274,7 @@ fn a_node_formats_its_directories_only_if_it_was_told_no_roles() {
     let config = load(&args);
     let error = Directories::open(&config, &StdDisk, NOW).unwrap_err();
     assert!(matches!(error, StorageError::NotFormatted { .. }));
+
     command(&FormatArgs { standalone: true, ..args }, &StdDisk, NOW).unwrap();
     assert_eq!(&*Directories::open(&config, &StdDisk, NOW).unwrap().cluster_id, CLUSTER);
 }
@@ -272,14 +287,18 @@ fn directories_of_others_are_refused() {
     let open = |config: &Config| {
         Directories::open(config, &StdDisk, NOW).map(|_| ()).map_err(|error| error.to_string())
     };
+
     assert_eq!(open(&config), Ok(()));
     let error = open(&node(root.path(), &[("node.id", "4")])).unwrap_err();
     assert!(error.contains("node.id is 3, expected 4"), "{error}");
+
     let other = Config { cluster_id: Some("another".into()), ..node(root.path(), &[]) };
     assert!(open(&other).unwrap_err().contains("expected another"));
+
     let b = meta(&root.path().join("b"));
     b.write(&StdDisk, &root.path().join("a")).unwrap();
     assert!(open(&config).unwrap_err().contains("the same directory.id"));
+
     MetaProperties { cluster_id: None, ..b }.write(&StdDisk, &root.path().join("a")).unwrap();
     assert!(open(&config).unwrap_err().contains("cluster.id is missing"));
 }
@@ -291,8 +310,10 @@ fn a_directory_that_is_new_gets_its_id_only_when_the_others_proved_good() {
     run(&plan(&config), &StdDisk, NOW).unwrap();
     let a = root.path().join("a");
     std::fs::remove_file(a.join("meta.properties")).unwrap();
+
     let mut opened = Directories::open(&config, &StdDisk, NOW).unwrap();
     assert_eq!(MetaProperties::read(&StdDisk, &a).unwrap(), None);
+
     opened.complete(&StdDisk).unwrap();
     assert_eq!(meta(&a).directory_id, Some(opened.all[0].id.to_string()));
     assert_eq!((meta(&a).cluster_id.as_deref(), meta(&a).node_id), (Some(CLUSTER), Some(3)));
@@ -303,8 +324,7 @@ fn a_directory_that_is_new_gets_its_id_only_when_the_others_proved_good() {
     assert!(matches!(error, StorageError::NotFormatted { .. }), "the metadata log has to be there: {error}");
 }
 
-/// Followed to the letter on a node that has lost its disk, it does no harm to the cluster that the node
-/// belongs to.
+/// Following the advice literally on a node that has lost its disk must not harm the existing cluster.
 #[test]
 fn what_is_said_of_an_empty_directory_begins_no_second_cluster() {
     let root = TempDir::new().unwrap();
@@ -317,6 +337,7 @@ fn what_is_said_of_an_empty_directory_begins_no_second_cluster() {
         let error = Directories::open(&load(&args), &StdDisk, NOW).unwrap_err().to_string();
         assert!(error.contains(advised) && error.contains("disk is mounted"), "{error}");
         assert!(!error.contains("format --standalone"), "{error}");
+
         let joins = FormatArgs { no_initial_controllers: properties == DYNAMIC, ..args };
         command(&joins, &StdDisk, NOW).unwrap();
         assert!(!root.path().join("a").join(FIRST_SNAPSHOT).exists(), "it votes for itself");
@@ -329,7 +350,7 @@ fn write_log(partition: &Path) {
     std::fs::write(partition.join("00000000000000000000.log"), "records").unwrap();
 }
 
-/// As Kafka refuses it: the node would begin anew, and set all of its partitions aside.
+/// Kafka rejects this too. The node would start with empty metadata and treat all its partitions as stray.
 #[test]
 fn a_metadata_log_in_another_directory_is_pointed_to() {
     let root = TempDir::new().unwrap();
@@ -338,29 +359,34 @@ fn a_metadata_log_in_another_directory_is_pointed_to() {
     write_log(&root.path().join("b/__cluster_metadata-0"));
     let a = root.path().join("a");
     let b = root.path().join("b");
+
     let turned = node(root.path(), &[("metadata.log.dir", &a.display().to_string())]);
     let error = Directories::open(&turned, &StdDisk, NOW).unwrap_err().to_string();
     assert!(error.ends_with(&format!("set metadata.log.dir={}", b.display())), "{error}");
+
     std::fs::remove_file(a.join("meta.properties")).unwrap();
     let again = Plan { ignore_formatted: true, ..plan(&turned) };
     assert!(run(&again, &StdDisk, NOW).unwrap_err().to_string().contains("set metadata.log.dir="));
     assert!(Directories::open(&config, &StdDisk, NOW).is_ok());
 }
 
-/// As it was with ZooKeeper, or after the metadata log was removed.
+/// This happens with data from a ZooKeeper-mode broker, or after the metadata log was removed.
 #[test]
 fn the_only_controller_does_not_begin_without_the_topics_that_are_there() {
     let root = TempDir::new().unwrap();
     let args = format_args(root.path(), STATIC);
     command(&args, &StdDisk, NOW).unwrap();
     write_log(&root.path().join("a/orders-0"));
+
     let error = Directories::open(&load(&args), &StdDisk, NOW).unwrap_err();
     assert!(matches!(error, StorageError::WithoutMetadata { .. }), "{error}");
-    // Others know them.
+
+    // With three voters, the other controllers have the metadata.
     let three =
         format_args(root.path(), &STATIC.replace("1@localhost:9093", "1@localhost:9093,2@b:9093,3@c:9093"));
     assert!(Directories::open(&load(&three), &StdDisk, NOW).is_ok());
-    // The log was cut up to a snapshot.
+
+    // A log that was truncated up to a snapshot is not missing.
     let args = format_args(root.path(), STATIC);
     let metadata = root.path().join("a/__cluster_metadata-0");
     std::fs::create_dir_all(&metadata).unwrap();
@@ -377,16 +403,20 @@ fn records_are_not_made_those_of_a_new_cluster() {
     std::fs::write(root.path().join("a/notes-1"), "no directory").unwrap();
     std::fs::write(topic.join("00000000000000000000.log"), "").unwrap();
     drop(Directories::open(&config, &StdDisk, NOW).expect("nothing is lost with an empty log"));
+
     write_log(&topic);
     for dir in ["a", "b"] {
         std::fs::remove_file(root.path().join(dir).join("meta.properties")).unwrap();
     }
+
     let error = Directories::open(&config, &StdDisk, NOW).unwrap_err();
     assert!(matches!(&error, StorageError::Nameless(path) if path.ends_with("a")), "{error}");
     assert!(matches!(run(&plan(&config), &StdDisk, NOW), Err(FormatError::HasRecords(_))));
+
     let joins = Plan { controllers: Controllers::Elsewhere, ..plan(&config) };
     run(&joins, &StdDisk, NOW).expect("a node that joins has its topics from others");
-    // A directory more beside the metadata log: nothing begins.
+
+    // Adding a data directory while the metadata log directory is formatted creates no new cluster.
     std::fs::remove_dir_all(root.path().join("a")).unwrap();
     write_log(&root.path().join("b/orders-1"));
     run(&Plan { ignore_formatted: true, ..plan(&config) }, &StdDisk, NOW).expect("a disk that is added");

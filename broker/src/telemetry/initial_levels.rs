@@ -18,6 +18,7 @@ pub fn parse(text: &str) -> (Targets, Vec<&str>) {
             }
             None => (loggers::ROOT, level(entry)),
         };
+
         match level {
             None => invalid.push(entry),
             Some(level) if name == loggers::ROOT => levels = levels.with_default(level),
@@ -27,6 +28,7 @@ pub fn parse(text: &str) -> (Targets, Vec<&str>) {
             Some(level) => levels = levels.with_target(name, level),
         }
     }
+
     (levels, invalid)
 }
 

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 
-/// The logger above all others.
+/// The root logger.
 pub const ROOT: &str = "root";
 
 /// All other loggers, including former names.
@@ -108,7 +108,7 @@ const LEVELS: [(&str, LevelFilter); 6] = [
     ("FATAL", LevelFilter::OFF),
 ];
 
-/// The level that Kafka calls `name`.
+/// Parses a Kafka log level name.
 pub fn level(name: &str) -> Option<LevelFilter> {
     LEVELS.iter().find(|(known, _)| *known == name).map(|(_, level)| *level)
 }
@@ -118,7 +118,7 @@ pub fn exists(name: &str) -> bool {
     name == ROOT || LOGGERS.contains(&name)
 }
 
-/// Puts changed levels into effect.
+/// Applies changed levels.
 type Apply = Box<dyn Fn(Targets) + Send + Sync>;
 
 /// The loggers and their levels.
@@ -147,8 +147,8 @@ impl Default for Loggers {
 }
 
 impl Loggers {
-    /// Begins with these levels. Loggers without one are at `INFO`. `apply` gets all levels after each
-    /// change.
+    /// Creates the loggers with initial `levels`, which default to `INFO`. `apply` receives all levels after
+    /// each change.
     pub fn new(levels: &Targets, apply: Apply) -> Self {
         let root = levels.default_level().unwrap_or(LevelFilter::INFO);
         let own = levels.iter().map(|(target, level)| (target.to_owned(), level)).collect();
@@ -160,13 +160,13 @@ impl Loggers {
         self.levels.lock().targets()
     }
 
-    /// Every logger with its level by Kafka's name, in the order of their names.
+    /// Every logger with its Kafka level name, sorted by logger name.
     pub fn described(&self) -> Vec<(&'static str, &'static str)> {
         let levels = self.levels.lock();
         LOGGERS.iter().copied().chain([ROOT]).map(|name| (name, levels.name_of(name))).collect()
     }
 
-    /// Sets the levels of loggers that exist. A logger that gets `None` has the level of the logger above it.
+    /// Sets the levels of existing loggers. `None` makes a logger inherit its parent's level.
     pub fn set(&self, changes: impl IntoIterator<Item = (String, Option<LevelFilter>)>) {
         let mut levels = self.levels.lock();
         for (name, level) in changes {
@@ -180,6 +180,7 @@ impl Loggers {
                 }
             }
         }
+
         (self.apply)(levels.targets());
     }
 }
@@ -194,11 +195,13 @@ impl Levels {
         let inherited = |(module, from): &(&str, &str)| Some(((*module).to_owned(), *self.own.get(*from)?));
         let mut all = BTreeMap::new();
         all.extend(INHERITED.iter().filter_map(inherited));
+
         for (former, _) in RENAMED {
             let levels = self.own.iter().filter(|(name, _)| below(name, former).is_some());
             all.extend(levels.filter_map(|(name, level)| Some((renamed(name)?, *level))));
         }
         all.extend(self.own.clone().into_iter().filter(|(name, _)| renamed(name).is_none()));
+
         if all.contains_key(LOOKALIKES.0) {
             all.insert(LOOKALIKES.1.to_owned(), self.nearest(&all, LOOKALIKES.1));
         }
@@ -211,8 +214,8 @@ impl Levels {
         ancestors.max_by_key(|(name, _)| name.len()).map_or(self.root, |(_, level)| *level)
     }
 
-    /// A logger reports the level that was set for its name, even if another name overrides it. Otherwise
-    /// the operator would set it again and again.
+    /// A logger reports the level that was set for its name, even if another name overrides it. Otherwise the
+    /// operator would keep setting it.
     fn name_of(&self, logger: &str) -> &'static str {
         let target = target(logger);
         let level = match self.own.get(&target) {

@@ -24,6 +24,7 @@ fn modules() -> Vec<(&'static str, String)> {
     let module = |row: &'static str| {
         let (released, file) = row.split_once('\t').unwrap();
         assert!(root.join(file).is_file(), "{file} has moved: update released_modules.tsv and RENAMED");
+
         let path = file.trim_start_matches("crates/").trim_end_matches(".rs").split('/');
         let path: Vec<_> = path.filter(|part| !["src", "mod", "lib", "main"].contains(part)).collect();
         (released, format!("ottla_{}", path.join("::")))
@@ -61,11 +62,13 @@ fn each_pair_of_released_loggers_controls_the_same_code() {
     let modules = modules();
     for (first, second) in names.iter().flat_map(|first| names.iter().map(move |second| (first, second))) {
         assert!(exists(first), "{first}");
+
         let loggers = Loggers::default();
         loggers.set([(first.clone(), level("ERROR")), (second.clone(), level("DEBUG"))]);
         let levels = [(&*target(first), LevelFilter::ERROR), (&*target(second), LevelFilter::DEBUG)];
         assert_as_released(&levels, &loggers, &modules);
         assert!(loggers.described().contains(&(second, "DEBUG")), "{second}");
+
         loggers.set([(first.clone(), None), (second.clone(), None)]);
         assert_as_released(&[], &loggers, &modules);
     }
@@ -78,6 +81,7 @@ fn each_released_module_path_in_the_environment_controls_the_same_code() {
     for (released, _) in &modules {
         paths.extend(released.match_indices("::").map(|(at, _)| &released[..at]).chain([*released]));
     }
+
     for path in paths {
         let loggers = Loggers::new(&format!("{path}=debug").parse().unwrap(), Box::new(|_| ()));
         assert_as_released(&[(path, LevelFilter::DEBUG)], &loggers, &modules);
@@ -90,10 +94,13 @@ fn a_current_name_wins_over_a_former_name_and_both_report_their_own_level() {
     let is_debug = || loggers.targets().would_enable("ottla_controller::task", &Level::DEBUG);
     let described = |name: &str| loggers.described().into_iter().find(|(it, _)| *it == name).unwrap().1;
     let both = || (described("ottla_broker.controller"), described("ottla_controller"));
+
     loggers.set([("ottla_broker".into(), level("DEBUG"))]);
     assert_eq!((is_debug(), both()), (true, ("DEBUG", "DEBUG")));
+
     loggers.set([("ottla_broker.controller".into(), level("WARN"))]);
     assert_eq!((is_debug(), both()), (false, ("WARN", "WARN")));
+
     loggers.set([("ottla_controller".into(), level("TRACE"))]);
     assert_eq!((is_debug(), both()), (true, ("WARN", "TRACE")));
 }

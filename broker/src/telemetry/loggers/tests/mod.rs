@@ -10,7 +10,7 @@ use super::*;
 
 #[test]
 fn every_module_is_a_logger() {
-    // Modules that log nothing, and those that run before there are any levels.
+    // Modules that log nothing, or that run before logging is initialized.
     let silent = ["cli", "fetch_session", "request", "signals"];
     let modules = include_str!("../../../lib.rs").lines();
     let modules = modules.filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
@@ -28,13 +28,16 @@ fn levels_are_those_of_the_nearest_above_and_take_effect() {
     let loggers = Loggers::new(&first, Box::new(move |targets| *teller.lock() = targets));
     let described = |name: &str| loggers.described().into_iter().find(|(it, _)| *it == name).unwrap().1;
     assert_eq!((described("root"), described("ottla_broker.net")), ("WARN", "WARN"));
+
     loggers.set([("ottla_broker".into(), level("DEBUG")), ("ottla_broker.net".into(), level("FATAL"))]);
     assert_eq!((described("root"), described("ottla_log")), ("WARN", "WARN"));
     assert_eq!((described("ottla_broker.api"), described("ottla_broker.net")), ("DEBUG", "FATAL"));
+
     let enabled = |target: &str, level| told.lock().would_enable(target, &level);
     assert!(enabled("ottla_broker::api::fetch", Level::DEBUG) && !enabled("ottla_log::log", Level::INFO));
     assert!(!enabled("ottla_broker::net::slots", Level::ERROR));
     assert!(enabled("ottla_broker::net::frame", Level::TRACE), "as it was started with");
+
     loggers.set([("ottla_broker.net".into(), None), ("root".into(), level("TRACE"))]);
     assert_eq!((described("ottla_broker.net"), described("ottla_quorum")), ("DEBUG", "TRACE"));
     assert_eq!((level("info"), level("OFF")), (None, None));
@@ -46,9 +49,11 @@ fn modules_that_have_moved_obey_their_former_name() {
     let of_coordinators = |loggers: &Loggers| {
         loggers.described().into_iter().find(|(it, _)| *it == "ottla_broker.coordinator").unwrap().1
     };
+
     loggers.set([("ottla_broker.group".into(), level("DEBUG"))]);
     assert_eq!(of_coordinators(&loggers), "DEBUG");
     assert!(loggers.targets().would_enable("ottla_broker::coordinator::task", &Level::DEBUG));
+
     loggers.set([("ottla_broker.coordinator".into(), level("ERROR"))]);
     assert_eq!(of_coordinators(&loggers), "ERROR");
 }

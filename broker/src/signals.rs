@@ -18,8 +18,8 @@ impl StopSignals {
     pub fn new() -> io::Result<Self> {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let kinds = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()];
-        let asked = kinds.into_iter().filter(|kind| !is_ignored(&status, kind.as_raw_value()));
-        asked.map(signal).collect::<io::Result<_>>().map(Self)
+        let handled = kinds.into_iter().filter(|kind| !is_ignored(&status, kind.as_raw_value()));
+        handled.map(signal).collect::<io::Result<_>>().map(Self)
     }
 
     /// Returns when one of the signals arrives.
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_that_the_process_was_started_to_ignore_are_found() {
+    fn parses_the_ignored_signal_mask() {
         let status = "Name:\tottla-broker\nSigBlk:\t0000000000004000\nSigIgn:\t0000000000000003\n";
         let ignored: Vec<_> = (1..=15).filter(|number| is_ignored(status, *number)).collect();
         assert_eq!(ignored, [1, 2]);

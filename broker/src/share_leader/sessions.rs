@@ -48,8 +48,8 @@ pub struct Session {
 }
 
 impl Sessions {
-    pub(super) fn new(most: usize) -> Self {
-        Self { most, all: Mutex::default(), closed: Notify::new() }
+    pub(super) fn new(max_sessions: usize) -> Self {
+        Self { most: max_sessions, all: Mutex::default(), closed: Notify::new() }
     }
 
     /// Waits until there are fewer sessions than the limit.
@@ -104,19 +104,19 @@ impl Sharing {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
 
-        if let Some(former) = all.insert(key, Arc::clone(&session)) {
-            former.ended.cancel();
-            let held = former.partitions.lock().take_all();
+        if let Some(previous) = all.insert(key, Arc::clone(&session)) {
+            previous.ended.cancel();
+            let held = previous.partitions.lock().take_all();
             session.partitions.lock().inherit(held);
         }
 
-        let home = Arc::clone(self);
+        let manager = Arc::clone(self);
         let watched = Arc::clone(&session);
         tokio::spawn(async move {
             tokio::select! {
               () = watched.ended.cancelled() => {}
-              () = connection.ended() => home.close(&watched),
-              () = home.end_locks(&watched) => {}
+              () = connection.ended() => manager.close(&watched),
+              () = manager.end_locks(&watched) => {}
             }
         });
         Ok(session)
@@ -146,7 +146,7 @@ impl Sharing {
     pub fn close(&self, session: &Arc<Session>) {
         let key = (session.group.clone(), session.member.clone());
         let mut all = self.sessions.all.lock();
-        if all.get(&key).is_some_and(|it| Arc::ptr_eq(it, session)) {
+        if all.get(&key).is_some_and(|current| Arc::ptr_eq(current, session)) {
             all.remove(&key);
             self.sessions.closed.notify_waiters();
         }
@@ -155,6 +155,8 @@ impl Sharing {
         session.ended.cancel();
         let held = session.partitions.lock().take_all();
         let limits = self.limits(&session.group);
-        held.iter().filter(|(_, it)| it.is_valid()).for_each(|(_, it)| it.release(&session.member, &limits));
+        held.iter()
+            .filter(|(_, hosted)| hosted.is_valid())
+            .for_each(|(_, hosted)| hosted.release(&session.member, &limits));
     }
 }

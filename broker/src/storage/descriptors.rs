@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logs_leave_a_quarter_to_others() {
+    fn logs_get_three_quarters_of_the_limit() {
         assert_eq!((share(Some(20_000)), share(Some(1024)), share(Some(0))), (15_000, 768, 0));
         assert!(share(None) > 1 << 30);
         assert!(log_files() > 0);

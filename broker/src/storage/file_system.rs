@@ -109,12 +109,12 @@ impl FileSystem {
             Writer::Client => 0,
             Writer::Coordinator => -(self.reserve.load(Ordering::Relaxed) / 2),
         };
-        let fits = |left: i64| left.checked_sub(bytes).filter(|then| *then >= floor);
-        let taken = self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok();
-        if !taken && writer == Writer::Client {
+        let fits = |headroom: i64| headroom.checked_sub(bytes).filter(|after| *after >= floor);
+        let is_allowed = self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok();
+        if !is_allowed && writer == Writer::Client {
             self.refused.store(true, Ordering::Relaxed);
         }
-        taken
+        is_allowed
     }
 
     /// Whether `bytes` more would leave half of the reserve free. Does not account for them.
@@ -170,18 +170,22 @@ impl FileSystem {
         };
 
         let reserve = self.reserve_of(space);
-        let left =
+        let headroom =
             if reserve == 0 { PLENTY } else { signed(space.available).saturating_sub(signed(reserve)) };
         let before = self.available.swap(signed(space.available), Ordering::Relaxed);
         self.reserve.store(signed(reserve), Ordering::Relaxed);
-        self.left.store(left, Ordering::Relaxed);
+        self.left.store(headroom, Ordering::Relaxed);
 
         // A rejection is outdated if space has been freed since.
         let has_grown = signed(space.available).saturating_sub(before) > signed(reserve / 16);
-        let refused = self.refused.swap(false, Ordering::Relaxed) && !has_grown;
+        let has_rejected = self.refused.swap(false, Ordering::Relaxed) && !has_grown;
         let was_low = self.is_low();
         // Recovery requires slightly more than the reserve, so that the state does not flap.
-        let low = if was_low { left < signed(reserve / 16) } else { reserve > 0 && (left < 0 || refused) };
+        let low = if was_low {
+            headroom < signed(reserve / 16)
+        } else {
+            reserve > 0 && (headroom < 0 || has_rejected)
+        };
         self.low.store(low, Ordering::Relaxed);
 
         let available = space.available;
@@ -210,18 +214,18 @@ impl FileSystem {
     /// Deletes the emergency reserve file if the disk is full, so that essential writes succeed.
     fn let_go_if_full(&self, space: Space) {
         let path = self.dir.join(LAST_BLOCKS);
-        let mut held_now = self.held.lock();
+        let mut state = self.held.lock();
         let reserve = self.reserve_of(space);
         let full = space.available < held(reserve) || reserve == 0;
-        if !full || *held_now == Held::No {
+        if !full || *state == Held::No {
             return;
         }
 
-        let there = self.disk.len(&path).map(|len| len.is_some());
-        match there.and_then(|there| self.disk.remove_file(&path).map(|()| there)) {
-            Ok(there) => {
-                *held_now = Held::No;
-                if there && reserve > 0 {
+        let existed = self.disk.len(&path).map(|len| len.is_some());
+        match existed.and_then(|existed| self.disk.remove_file(&path).map(|()| existed)) {
+            Ok(existed) => {
+                *state = Held::No;
+                if existed && reserve > 0 {
                     error!(
                         file = %path.display(), available = space.available,
                         "disk is completely full: released the emergency reserve file. Free space or expand \
@@ -237,15 +241,15 @@ impl FileSystem {
     }
 
     fn hold(&self, bytes: u64) {
-        let mut held = self.held.lock();
-        if *held == Held::Yes || bytes == 0 {
+        let mut state = self.held.lock();
+        if *state == Held::Yes || bytes == 0 {
             return;
         }
 
         let path = self.dir.join(LAST_BLOCKS);
         let file = self.disk.open(&path, OpenMode::Create);
         match file.and_then(|file| file.reserve(bytes)) {
-            Ok(()) => *held = Held::Yes,
+            Ok(()) => *state = Held::Yes,
             Err(error) => {
                 warn!(file = %path.display(), %error, "failed to allocate the emergency disk reserve file; \
                      retrying at the next disk space check");
@@ -284,16 +288,16 @@ mod tests {
     #[test]
     fn clients_stop_at_the_reserve_and_coordinators_at_half_of_it() {
         let (_dir, disk, file_system) = file_system(Some(8 << 20));
-        assert!(file_system.take(100 * MB, Writer::Client), "not looked at yet");
+        assert!(file_system.take(100 * MB, Writer::Client), "unlimited before the first check");
 
         disk.set_space_left(Some(11 * MB));
         file_system.look();
-        let left = 11 * MB - MB - 8 * MB;
-        assert!(disk.root().join(LAST_BLOCKS).exists(), "an eighth of it is held");
+        let headroom = 11 * MB - MB - 8 * MB;
+        assert!(disk.root().join(LAST_BLOCKS).exists(), "an eighth of the reserve is preallocated");
 
         file_system.look();
-        assert!(file_system.take(left - 1, Writer::Client));
-        assert!(!file_system.take(2, Writer::Client), "counted without another look");
+        assert!(file_system.take(headroom - 1, Writer::Client));
+        assert!(!file_system.take(2, Writer::Client), "writes are counted between checks");
         assert!(file_system.take(4 * MB, Writer::Coordinator));
         assert!(!file_system.take(2, Writer::Coordinator));
 
@@ -303,7 +307,7 @@ mod tests {
 
         disk.set_space_left(Some(8 * MB + 10));
         file_system.look();
-        assert!(file_system.is_low(), "not yet: the answer would change with every batch");
+        assert!(file_system.is_low(), "still within the hysteresis margin");
 
         disk.set_space_left(Some(9 * MB));
         file_system.look();
@@ -311,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_counts_only_if_no_space_was_freed_since() {
+    fn a_rejection_counts_only_if_no_space_was_freed_since() {
         for (free, is_low) in [(10 * MB, true), (30 * MB, false)] {
             let (_dir, disk, file_system) = file_system(Some(8 << 20));
             disk.set_space_left(Some(10 * MB));
@@ -325,37 +329,37 @@ mod tests {
     }
 
     #[test]
-    fn the_last_blocks_are_let_go_when_nothing_is_left_and_held_again_later() {
+    fn the_reserve_file_is_released_on_a_full_disk_and_reallocated_later() {
         let (dir, disk, file_system) = file_system(Some(8 << 20));
-        let held = || dir.path().join(LAST_BLOCKS).exists();
+        let file_exists = || dir.path().join(LAST_BLOCKS).exists();
         disk.set_space_left(Some(20 * MB));
         file_system.look();
-        assert!(held());
+        assert!(file_exists());
 
         disk.set_space_left(Some(2 * MB));
         file_system.look();
-        assert!(held() && file_system.is_low(), "there is some left for those who make room");
+        assert!(file_exists() && file_system.is_low(), "essential writes still have space");
 
         disk.set_space_left(Some(MB - 1));
         file_system.look();
-        assert!(!held());
+        assert!(!file_exists());
 
         disk.set_space_left(Some(8 * MB));
         file_system.look();
-        assert!(!held(), "the reserve comes first");
+        assert!(!file_exists(), "not reallocated until the reserve is free");
 
         disk.set_space_left(Some(20 * MB));
         file_system.look();
-        assert!(held());
+        assert!(file_exists());
 
         let next = FileSystem::new(Arc::new(disk.clone()), dir.path(), Some(8 << 20));
         disk.set_space_left(Some(0));
         next.look_at_start();
-        assert!(!held(), "a node that starts on a full disk has room to start");
+        assert!(!file_exists(), "a node that starts on a full disk has room to start");
     }
 
     #[test]
-    fn the_default_is_a_twentieth_and_zero_is_off() {
+    fn the_default_reserve_is_five_percent_and_zero_disables_it() {
         let (_dir, disk, off) = file_system(Some(0));
         disk.set_space_left(Some(10));
         off.look();

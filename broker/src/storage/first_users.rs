@@ -33,21 +33,22 @@ impl FirstUser {
         const FORM: &str = "must be SCRAM-SHA-256=[name=ada,password=secret], or the same with SCRAM-SHA-512";
         let (mechanism, fields) = text.split_once('=').ok_or(FORM)?;
         let mechanism =
-            Mechanism::from_name(mechanism.trim()).filter(|it| *it != Mechanism::Plain).ok_or(FORM)?;
-        let fields = fields.trim().strip_prefix('[').and_then(|it| it.strip_suffix(']')).ok_or(FORM)?;
+            Mechanism::from_name(mechanism.trim()).filter(|kind| *kind != Mechanism::Plain).ok_or(FORM)?;
+        let fields = fields.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).ok_or(FORM)?;
         let mut fields = self::fields(fields).ok_or(FORM)?;
 
         let mut take = |name: &str| fields.remove(name);
         let name = take("name").filter(|name| !name.is_empty()).ok_or("name is missing")?;
         let password = take("password");
         let salted = take("saltedpassword");
-        let iterations = take("iterations").map_or(Ok(FEWEST_ITERATIONS), |it| it.parse());
-        let iterations = iterations.ok().filter(|it| (FEWEST_ITERATIONS..=MOST_ITERATIONS).contains(it));
+        let iterations = take("iterations").map_or(Ok(FEWEST_ITERATIONS), |value| value.parse());
+        let iterations =
+            iterations.ok().filter(|count| (FEWEST_ITERATIONS..=MOST_ITERATIONS).contains(count));
         let iterations = iterations
             .ok_or_else(|| format!("iterations must be from {FEWEST_ITERATIONS} to {MOST_ITERATIONS}"))?;
-        let bytes =
+        let decode =
             |text: String| BASE64.decode(text).map_err(|_| "salt and saltedpassword must be base64-encoded");
-        let salt = take("salt").map(bytes).transpose()?;
+        let salt = take("salt").map(decode).transpose()?;
 
         let credential = match (password, salted, salt) {
             (Some(_), Some(_), _) => {
@@ -58,7 +59,7 @@ impl FirstUser {
                 return Err("saltedpassword requires the salt that was used to compute it".to_owned());
             }
             (None, Some(salted), Some(salt)) => {
-                ScramCredential::of(mechanism, &bytes(salted)?, salt, iterations)
+                ScramCredential::of(mechanism, &decode(salted)?, salt, iterations)
             }
             (Some(password), None, salt) => {
                 let salt = salt.map_or_else(random_salt, Ok)?;
@@ -133,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_are_read_as_kafkas_tool_reads_them() {
+    fn parses_the_syntax_of_kafka_storage() {
         let salted = FirstUser::parse("SCRAM-SHA-256=[name=alice,salt=\"MWx2NHBkbnc0ZndxN25vdGN4bTB5Y3g0Mw==\",saltedpassword=\"mT0yyUUxnlJaC99HXgRTSYlbuqa4FSGtJCJfTMvjYCE=\",iterations=8192]").unwrap();
         let same = FirstUser::parse("SCRAM-SHA-256=[ name=alice, iterations=8192, password=alice-secret, salt=MWx2NHBkbnc0ZndxN25vdGN4bTB5Y3g0Mw== ]").unwrap();
         assert_eq!((&*salted.name, salted.credential.iterations), ("alice", 8192));
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_without_a_password() {
+    fn errors_describe_the_problem_without_the_password() {
         for (text, expected) in [
             ("PLAIN=[name=a,password=secret]", "must be SCRAM-SHA-256=["),
             ("SCRAM-SHA-256=name=a,password=secret", "must be SCRAM-SHA-256=["),

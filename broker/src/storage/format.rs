@@ -121,7 +121,7 @@ pub fn command(
     disk: &dyn Disk,
     now: TimestampMs,
 ) -> Result<Vec<String>, FormatError> {
-    let plan = Plan {
+    let options = Plan {
         config,
         cluster_id: args.cluster_id.clone(),
         controllers: controllers(args, config)?,
@@ -130,13 +130,14 @@ pub fn command(
         users: args.add_scram.clone(),
         ignore_formatted: args.ignore_formatted,
     };
-    run(&plan, disk, now)
+    run(&options, disk, now)
 }
 
 fn controllers(args: &FormatArgs, config: &Config) -> Result<Controllers, FormatError> {
-    let given = args.standalone || args.no_initial_controllers || args.initial_controllers.is_some();
+    let has_quorum_option =
+        args.standalone || args.no_initial_controllers || args.initial_controllers.is_some();
     match &args.initial_controllers {
-        _ if given && !config.quorum.voters.is_empty() => Err(FormatError::StaticVoters),
+        _ if has_quorum_option && !config.quorum.voters.is_empty() => Err(FormatError::StaticVoters),
         Some(list) => Ok(Controllers::Initial(list.clone())),
         None if args.standalone => Ok(Controllers::Standalone),
         None if args.no_initial_controllers => Ok(Controllers::Elsewhere),
@@ -149,18 +150,18 @@ fn controllers(args: &FormatArgs, config: &Config) -> Result<Controllers, Format
 ///
 /// # Errors
 /// See [`FormatError`].
-pub fn run(plan: &Plan<'_>, disk: &dyn Disk, now: TimestampMs) -> Result<Vec<String>, FormatError> {
-    check_cluster_id(&plan.cluster_id)?;
-    let bootstrap = bootstrap(plan)?;
+pub fn run(options: &Plan<'_>, disk: &dyn Disk, now: TimestampMs) -> Result<Vec<String>, FormatError> {
+    check_cluster_id(&options.cluster_id)?;
+    let bootstrap = bootstrap(options)?;
 
-    let paths = directories::paths(plan.config);
+    let paths = directories::paths(options.config);
     let mut empty = Vec::new();
     for (path, meta) in directories::read_all(disk, &paths)? {
         match meta {
             None => empty.push(path),
             Some(meta) => {
-                directories::check_one(plan.config, &path, &meta, Some(plan.cluster_id.clone()))?;
-                if !plan.ignore_formatted {
+                directories::check_one(options.config, &path, &meta, Some(options.cluster_id.clone()))?;
+                if !options.ignore_formatted {
                     return Err(FormatError::AlreadyFormatted(path));
                 }
             }
@@ -170,11 +171,11 @@ pub fn run(plan: &Plan<'_>, disk: &dyn Disk, now: TimestampMs) -> Result<Vec<Str
         return Ok(vec!["all log directories are already formatted".into()]);
     }
 
-    new_directories::check_metadata_place(plan.config, disk, &paths)?;
+    new_directories::check_metadata_place(options.config, disk, &paths)?;
     let metadata_id = random_uuid()?;
-    let voters = voters(plan, metadata_id)?;
-    let begins = voters.set.is_some() && empty.contains(&plan.config.metadata_log_dir);
-    if begins && plan.config.roles.controller {
+    let voters = voters(options, metadata_id)?;
+    let creates_quorum = voters.set.is_some() && empty.contains(&options.config.metadata_log_dir);
+    if creates_quorum && options.config.roles.controller {
         for path in &paths {
             if contents::has_records(disk, path)? {
                 return Err(FormatError::HasRecords(path.clone()));
@@ -183,8 +184,8 @@ pub fn run(plan: &Plan<'_>, disk: &dyn Disk, now: TimestampMs) -> Result<Vec<Str
     }
 
     // Format the metadata log directory last, because it determines whether the node counts as formatted.
-    empty.sort_by_key(|path| *path == plan.config.metadata_log_dir);
-    empty.into_iter().map(|path| format_one(plan, disk, now, path, &bootstrap, &voters)).collect()
+    empty.sort_by_key(|path| *path == options.config.metadata_log_dir);
+    empty.into_iter().map(|path| format_one(options, disk, now, path, &bootstrap, &voters)).collect()
 }
 
 /// The initial voters and this node's directory ID.
@@ -195,14 +196,14 @@ struct FirstVoters {
 
 /// Writes `meta.properties` last, so that a partially formatted directory is formatted again.
 fn format_one(
-    plan: &Plan<'_>,
+    options: &Plan<'_>,
     disk: &dyn Disk,
     now: TimestampMs,
     path: PathBuf,
     bootstrap: &Bootstrap,
     voters: &FirstVoters,
 ) -> Result<String, FormatError> {
-    let is_metadata = path == plan.config.metadata_log_dir;
+    let is_metadata = path == options.config.metadata_log_dir;
     disk.create_dir_all(&path)?;
     bootstrap::write(disk, &path, bootstrap, now.0)?;
     if let Some(set) = voters.set.as_ref().filter(|_| is_metadata) {
@@ -211,8 +212,8 @@ fn format_one(
 
     let directory_id = if is_metadata { voters.directory_id } else { random_uuid()? };
     let meta = MetaProperties {
-        cluster_id: Some(plan.cluster_id.clone()),
-        node_id: Some(plan.config.node_id),
+        cluster_id: Some(options.cluster_id.clone()),
+        node_id: Some(options.config.node_id),
         directory_id: Some(directory_id.to_string()),
         ..MetaProperties::default()
     };
@@ -224,8 +225,8 @@ fn format_one(
 
 /// Kafka accepts any string, but the ID must be usable in a properties file, a header and a label.
 fn check_cluster_id(id: &str) -> Result<(), FormatError> {
-    let fits = |c: char| c.is_ascii_graphic() && !matches!(c, '"' | '\\');
-    if id.is_empty() || id.len() > 128 || !id.chars().all(fits) {
+    let is_allowed = |c: char| c.is_ascii_graphic() && !matches!(c, '"' | '\\');
+    if id.is_empty() || id.len() > 128 || !id.chars().all(is_allowed) {
         return Err(FormatError::ClusterId(id.to_owned()));
     }
     Ok(())
@@ -241,32 +242,32 @@ const BY_DEFAULT: [(&str, &[(i16, i16)]); 4] = [
 ];
 
 /// Builds the bootstrap records. Only features that this broker supports are finalized.
-fn bootstrap(plan: &Plan<'_>) -> Result<Bootstrap, FormatError> {
-    let release = match &plan.release {
+fn bootstrap(options: &Plan<'_>) -> Result<Bootstrap, FormatError> {
+    let release = match &options.release {
         Some(name) => MetadataVersion::from_name(name).ok_or_else(|| FormatError::Release(name.clone()))?,
         None => MetadataVersion::LATEST,
     };
 
     let mut level = release;
     let mut others = Vec::new();
-    for (name, wanted) in &plan.features {
-        features::check(name, *wanted)?;
+    for (name, requested) in &options.features {
+        features::check(name, *requested)?;
         match name.as_str() {
-            MetadataVersion::FEATURE if plan.release.is_some() => {
+            MetadataVersion::FEATURE if options.release.is_some() => {
                 return Err(FormatError::Features(
                     "--release-version and --feature metadata.version are mutually exclusive".into(),
                 ));
             }
-            MetadataVersion::FEATURE => level = MetadataVersion::from_level(*wanted).unwrap_or(level),
-            KRaftVersion::FEATURE => check_kraft_version(plan, *wanted)?,
-            _ if *wanted > 0 => others.push(bootstrap::feature_level(name, *wanted)),
+            MetadataVersion::FEATURE => level = MetadataVersion::from_level(*requested).unwrap_or(level),
+            KRaftVersion::FEATURE => check_kraft_version(options, *requested)?,
+            _ if *requested > 0 => others.push(bootstrap::feature_level(name, *requested)),
             _ => {}
         }
     }
 
     for (feature, levels) in BY_DEFAULT {
         if let Some((default, _)) = levels.iter().rfind(|(_, from)| level.level() >= *from)
-            && plan.features.iter().all(|(chosen, _)| chosen != feature)
+            && options.features.iter().all(|(chosen, _)| chosen != feature)
         {
             others.push(bootstrap::feature_level(feature, *default));
         }
@@ -274,7 +275,7 @@ fn bootstrap(plan: &Plan<'_>) -> Result<Bootstrap, FormatError> {
 
     let mut bootstrap = Bootstrap::at(level);
     bootstrap.records.extend(others);
-    for user in &plan.users {
+    for user in &options.users {
         bootstrap.records.push(user.record(level).map_err(FormatError::Users)?);
     }
 
@@ -284,8 +285,8 @@ fn bootstrap(plan: &Plan<'_>) -> Result<Bootstrap, FormatError> {
 }
 
 /// `kraft.version` depends on whether the quorum is static or dynamic, and is not in the bootstrap records.
-fn check_kraft_version(plan: &Plan<'_>, level: i16) -> Result<(), FormatError> {
-    let is_static = plan.controllers == Controllers::Configured;
+fn check_kraft_version(options: &Plan<'_>, level: i16) -> Result<(), FormatError> {
+    let is_static = options.controllers == Controllers::Configured;
     if is_static == (level == 0) {
         return Ok(());
     }
@@ -297,28 +298,28 @@ fn check_kraft_version(plan: &Plan<'_>, level: i16) -> Result<(), FormatError> {
     }))
 }
 
-fn voters(plan: &Plan<'_>, directory_id: Uuid) -> Result<FirstVoters, FormatError> {
-    match &plan.controllers {
+fn voters(options: &Plan<'_>, directory_id: Uuid) -> Result<FirstVoters, FormatError> {
+    match &options.controllers {
         Controllers::Configured | Controllers::Elsewhere => Ok(FirstVoters { set: None, directory_id }),
         Controllers::Standalone => {
-            let listeners = plan.config.advertised_controller_listeners.iter();
+            let listeners = options.config.advertised_controller_listeners.iter();
             let endpoints = listeners.map(|listener| VoterEndpoint {
                 name: listener.name.as_str().into(),
                 host: listener.host.as_str().into(),
                 port: listener.port,
             });
-            let voter = Voter::standalone(plan.config.node_id, directory_id, endpoints.collect());
+            let voter = Voter::standalone(options.config.node_id, directory_id, endpoints.collect());
             Ok(FirstVoters { set: Some(VoterSet::of_one(voter)), directory_id })
         }
         Controllers::Initial(list) => {
-            initial_voters(plan.config, list, directory_id).map_err(FormatError::InitialControllers)
+            initial_voters(options.config, list, directory_id).map_err(FormatError::InitialControllers)
         }
     }
 }
 
 /// Parses `id@host:port:directory-id,…`. A controller uses the directory ID from its entry. A broker-only
 /// node may be given the list too, to find the quorum, and uses `fallback_id`.
-fn initial_voters(config: &Config, list: &str, other: Uuid) -> Result<FirstVoters, String> {
+fn initial_voters(config: &Config, list: &str, fallback_id: Uuid) -> Result<FirstVoters, String> {
     let listener = config.controller_listener_names.first().map(ToString::to_string).unwrap_or_default();
     let mut set = VoterSet::default();
     for entry in list.split(',').map(str::trim) {
@@ -341,7 +342,7 @@ fn initial_voters(config: &Config, list: &str, other: Uuid) -> Result<FirstVoter
             "this controller (node {}) is missing from the list of initial controllers",
             config.node_id
         )),
-        None => Ok(FirstVoters { set: Some(set), directory_id: other }),
+        None => Ok(FirstVoters { set: Some(set), directory_id: fallback_id }),
     }
 }
 

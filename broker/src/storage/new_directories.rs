@@ -52,15 +52,15 @@ pub(super) fn check_metadata_place(
     paths: &[PathBuf],
 ) -> Result<(), StorageError> {
     let configured = &config.metadata_log_dir;
-    let has = |path: &Path| {
+    let has_metadata = |path: &Path| {
         contents::has_metadata(disk, path).map_err(|source| StorageError::Io { path: path.into(), source })
     };
-    if has(configured)? {
+    if has_metadata(configured)? {
         return Ok(());
     }
 
     for found in paths.iter().filter(|path| *path != configured) {
-        if has(found)? {
+        if has_metadata(found)? {
             return Err(StorageError::MetadataElsewhere {
                 found: found.clone(),
                 configured: configured.clone(),
@@ -114,8 +114,8 @@ pub(super) fn check_metadata(
 /// Checks that directories without `meta.properties` contain no records.
 pub(super) fn check_nameless(disk: &dyn Disk, paths: &[PathBuf]) -> Result<(), StorageError> {
     for path in paths {
-        let has = contents::has_records(disk, path);
-        if has.map_err(|source| StorageError::Io { path: path.clone(), source })? {
+        let has_records = contents::has_records(disk, path);
+        if has_records.map_err(|source| StorageError::Io { path: path.clone(), source })? {
             return Err(StorageError::Nameless(path.clone()));
         }
     }

@@ -72,13 +72,13 @@ const STATIC: &str = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAI
 const FIRST_SNAPSHOT: &str = "__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
 
 #[test]
-fn formatting_writes_what_kafka_writes() {
+fn formatting_writes_the_same_files_as_kafka() {
     let root = TempDir::new().unwrap();
     let config = node(root.path(), &[]);
 
-    let said = run(&plan(&config), &StdDisk, NOW).unwrap();
-    assert_eq!(said.len(), 2, "{said:?}");
-    assert!(said[0].ends_with("/a with metadata.version 4.4-IV2"), "{said:?}");
+    let output = run(&plan(&config), &StdDisk, NOW).unwrap();
+    assert_eq!(output.len(), 2, "{output:?}");
+    assert!(output[0].ends_with("/a with metadata.version 4.4-IV2"), "{output:?}");
 
     let a = meta(&root.path().join("a"));
     let b = meta(&root.path().join("b"));
@@ -99,7 +99,7 @@ fn formatting_writes_what_kafka_writes() {
 
     assert!(
         !root.path().join("a").join(FIRST_SNAPSHOT).exists(),
-        "voters are only where the metadata log is"
+        "only the metadata log directory has the voters"
     );
     assert!(root.path().join("b").join(FIRST_SNAPSHOT).exists());
 }
@@ -125,12 +125,14 @@ fn a_formatted_directory_is_not_formatted_again() {
 }
 
 #[test]
-fn it_has_to_be_said_who_the_first_controllers_are() {
+fn validates_the_initial_controller_options() {
     let root = TempDir::new().unwrap();
     let run = |properties: &str, change: &dyn Fn(&mut FormatArgs)| {
         let mut args = format_args(root.path(), properties);
         change(&mut args);
-        command(&args, &StdDisk, NOW).map(|said| said.join("\n")).unwrap_or_else(|error| error.to_string())
+        command(&args, &StdDisk, NOW)
+            .map(|output| output.join("\n"))
+            .unwrap_or_else(|error| error.to_string())
     };
 
     assert!(run(DYNAMIC, &|_| {}).contains("existing cluster, use --no-initial-controllers. Only for a new"));
@@ -155,7 +157,7 @@ const THREE: &str =
     "1@a:9093:JEXY6aqzQY-32P5TStzaFg,2@b:9093:CGYqMXzsS5ib6Q_kxO9xJw,3@[::1]:9093:nNT7LmHcSOKrhvlAJG7rRA";
 
 #[test]
-fn every_first_voter_and_every_broker_that_is_told_of_them_begins_with_the_same_voters() {
+fn all_nodes_given_the_initial_controllers_write_the_same_snapshot() {
     let mut snapshots = Vec::new();
     for (properties, id) in
         [(DYNAMIC, 1), (DYNAMIC, 2), (DYNAMIC, 3), (BROKER, 4)].map(|(text, id)| (text.to_owned(), id))
@@ -177,7 +179,7 @@ fn every_first_voter_and_every_broker_that_is_told_of_them_begins_with_the_same_
         assert_eq!((found.records.len(), found.level("eligible.leader.replicas.version")), (6, 1));
         assert_eq!(found.level("transaction.version"), 2);
     }
-    assert!(snapshots.windows(2).all(|pair| pair[0] == pair[1]), "byte for byte, with the time of the test");
+    assert!(snapshots.windows(2).all(|pair| pair[0] == pair[1]), "identical, given the same timestamp");
 
     let root = TempDir::new().unwrap();
     let args = FormatArgs {
@@ -248,7 +250,7 @@ fn feature_levels_are_chosen_and_checked() {
 }
 
 #[test]
-fn a_cluster_id_is_text_that_fits_everywhere() {
+fn rejects_invalid_cluster_ids() {
     let root = TempDir::new().unwrap();
     let config = node(root.path(), &[]);
     for bad in ["", "a b", "a\n", "ä", &"x".repeat(129)] {
@@ -258,7 +260,7 @@ fn a_cluster_id_is_text_that_fits_everywhere() {
 }
 
 #[test]
-fn a_node_formats_its_directories_only_if_it_was_told_no_roles() {
+fn formats_automatically_only_if_process_roles_is_unset() {
     let root = TempDir::new().unwrap();
     let config = node(root.path(), &[]);
     let opened = Directories::open(&config, &StdDisk, NOW).unwrap();
@@ -280,7 +282,7 @@ fn a_node_formats_its_directories_only_if_it_was_told_no_roles() {
 }
 
 #[test]
-fn directories_of_others_are_refused() {
+fn rejects_directories_with_a_wrong_identity() {
     let root = TempDir::new().unwrap();
     let config = node(root.path(), &[]);
     run(&plan(&config), &StdDisk, NOW).unwrap();
@@ -304,7 +306,7 @@ fn directories_of_others_are_refused() {
 }
 
 #[test]
-fn a_directory_that_is_new_gets_its_id_only_when_the_others_proved_good() {
+fn a_new_directory_gets_its_id_only_after_validation() {
     let root = TempDir::new().unwrap();
     let config = node(root.path(), &[]);
     run(&plan(&config), &StdDisk, NOW).unwrap();
@@ -321,12 +323,15 @@ fn a_directory_that_is_new_gets_its_id_only_when_the_others_proved_good() {
 
     std::fs::remove_file(root.path().join("b/meta.properties")).unwrap();
     let error = Directories::open(&config, &StdDisk, NOW).unwrap_err();
-    assert!(matches!(error, StorageError::NotFormatted { .. }), "the metadata log has to be there: {error}");
+    assert!(
+        matches!(error, StorageError::NotFormatted { .. }),
+        "the metadata directory is required: {error}"
+    );
 }
 
 /// Following the advice literally on a node that has lost its disk must not harm the existing cluster.
 #[test]
-fn what_is_said_of_an_empty_directory_begins_no_second_cluster() {
+fn the_advice_for_an_empty_directory_does_not_create_a_second_cluster() {
     let root = TempDir::new().unwrap();
     for (properties, advised) in [
         (DYNAMIC, "`ottla-broker format --no-initial-controllers -t CLUSTER_ID -c SERVER.PROPERTIES`"),
@@ -340,7 +345,10 @@ fn what_is_said_of_an_empty_directory_begins_no_second_cluster() {
 
         let joins = FormatArgs { no_initial_controllers: properties == DYNAMIC, ..args };
         command(&joins, &StdDisk, NOW).unwrap();
-        assert!(!root.path().join("a").join(FIRST_SNAPSHOT).exists(), "it votes for itself");
+        assert!(
+            !root.path().join("a").join(FIRST_SNAPSHOT).exists(),
+            "the node must not form its own quorum"
+        );
         std::fs::remove_dir_all(root.path().join("a")).unwrap();
     }
 }
@@ -352,7 +360,7 @@ fn write_log(partition: &Path) {
 
 /// Kafka rejects this too. The node would start with empty metadata and treat all its partitions as stray.
 #[test]
-fn a_metadata_log_in_another_directory_is_pointed_to() {
+fn reports_a_metadata_log_in_another_directory() {
     let root = TempDir::new().unwrap();
     let config = node(root.path(), &[]);
     run(&plan(&config), &StdDisk, NOW).unwrap();
@@ -360,19 +368,19 @@ fn a_metadata_log_in_another_directory_is_pointed_to() {
     let a = root.path().join("a");
     let b = root.path().join("b");
 
-    let turned = node(root.path(), &[("metadata.log.dir", &a.display().to_string())]);
-    let error = Directories::open(&turned, &StdDisk, NOW).unwrap_err().to_string();
+    let swapped = node(root.path(), &[("metadata.log.dir", &a.display().to_string())]);
+    let error = Directories::open(&swapped, &StdDisk, NOW).unwrap_err().to_string();
     assert!(error.ends_with(&format!("set metadata.log.dir={}", b.display())), "{error}");
 
     std::fs::remove_file(a.join("meta.properties")).unwrap();
-    let again = Plan { ignore_formatted: true, ..plan(&turned) };
+    let again = Plan { ignore_formatted: true, ..plan(&swapped) };
     assert!(run(&again, &StdDisk, NOW).unwrap_err().to_string().contains("set metadata.log.dir="));
     assert!(Directories::open(&config, &StdDisk, NOW).is_ok());
 }
 
 /// This happens with data from a ZooKeeper-mode broker, or after the metadata log was removed.
 #[test]
-fn the_only_controller_does_not_begin_without_the_topics_that_are_there() {
+fn the_only_controller_does_not_start_with_records_but_no_metadata() {
     let root = TempDir::new().unwrap();
     let args = format_args(root.path(), STATIC);
     command(&args, &StdDisk, NOW).unwrap();
@@ -395,7 +403,7 @@ fn the_only_controller_does_not_begin_without_the_topics_that_are_there() {
 }
 
 #[test]
-fn records_are_not_made_those_of_a_new_cluster() {
+fn existing_records_prevent_formatting_a_new_cluster() {
     let root = TempDir::new().unwrap();
     let config = node(root.path(), &[]);
     let topic = root.path().join("a/orders-0");
@@ -414,10 +422,10 @@ fn records_are_not_made_those_of_a_new_cluster() {
     assert!(matches!(run(&plan(&config), &StdDisk, NOW), Err(FormatError::HasRecords(_))));
 
     let joins = Plan { controllers: Controllers::Elsewhere, ..plan(&config) };
-    run(&joins, &StdDisk, NOW).expect("a node that joins has its topics from others");
+    run(&joins, &StdDisk, NOW).expect("a joining node gets its metadata from the quorum");
 
     // Adding a data directory while the metadata log directory is formatted creates no new cluster.
     std::fs::remove_dir_all(root.path().join("a")).unwrap();
     write_log(&root.path().join("b/orders-1"));
-    run(&Plan { ignore_formatted: true, ..plan(&config) }, &StdDisk, NOW).expect("a disk that is added");
+    run(&Plan { ignore_formatted: true, ..plan(&config) }, &StdDisk, NOW).expect("adding a disk is allowed");
 }

@@ -151,8 +151,8 @@ impl Loggers {
     /// each change.
     pub fn new(levels: &Targets, apply: Apply) -> Self {
         let root = levels.default_level().unwrap_or(LevelFilter::INFO);
-        let own = levels.iter().map(|(target, level)| (target.to_owned(), level)).collect();
-        Self { levels: Mutex::new(Levels { root, own }), apply }
+        let explicit = levels.iter().map(|(target, level)| (target.to_owned(), level)).collect();
+        Self { levels: Mutex::new(Levels { root, own: explicit }), apply }
     }
 
     /// All levels in effect.

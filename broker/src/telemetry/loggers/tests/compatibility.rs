@@ -92,7 +92,8 @@ fn each_released_module_path_in_the_environment_controls_the_same_code() {
 fn a_current_name_wins_over_a_former_name_and_both_report_their_own_level() {
     let loggers = Loggers::default();
     let is_debug = || loggers.targets().would_enable("ottla_controller::task", &Level::DEBUG);
-    let described = |name: &str| loggers.described().into_iter().find(|(it, _)| *it == name).unwrap().1;
+    let described =
+        |name: &str| loggers.described().into_iter().find(|(logger, _)| *logger == name).unwrap().1;
     let both = || (described("ottla_broker.controller"), described("ottla_controller"));
 
     loggers.set([("ottla_broker".into(), level("DEBUG"))]);

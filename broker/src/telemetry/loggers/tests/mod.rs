@@ -21,22 +21,23 @@ fn every_module_is_a_logger() {
 }
 
 #[test]
-fn levels_are_those_of_the_nearest_above_and_take_effect() {
-    let told = Arc::new(Mutex::new(Targets::new()));
-    let teller = Arc::clone(&told);
-    let first = "warn,ottla_broker::net::frame=trace".parse().unwrap();
-    let loggers = Loggers::new(&first, Box::new(move |targets| *teller.lock() = targets));
-    let described = |name: &str| loggers.described().into_iter().find(|(it, _)| *it == name).unwrap().1;
+fn levels_are_inherited_from_the_nearest_ancestor_and_applied() {
+    let applied = Arc::new(Mutex::new(Targets::new()));
+    let sink = Arc::clone(&applied);
+    let initial = "warn,ottla_broker::net::frame=trace".parse().unwrap();
+    let loggers = Loggers::new(&initial, Box::new(move |targets| *sink.lock() = targets));
+    let described =
+        |name: &str| loggers.described().into_iter().find(|(logger, _)| *logger == name).unwrap().1;
     assert_eq!((described("root"), described("ottla_broker.net")), ("WARN", "WARN"));
 
     loggers.set([("ottla_broker".into(), level("DEBUG")), ("ottla_broker.net".into(), level("FATAL"))]);
     assert_eq!((described("root"), described("ottla_log")), ("WARN", "WARN"));
     assert_eq!((described("ottla_broker.api"), described("ottla_broker.net")), ("DEBUG", "FATAL"));
 
-    let enabled = |target: &str, level| told.lock().would_enable(target, &level);
+    let enabled = |target: &str, level| applied.lock().would_enable(target, &level);
     assert!(enabled("ottla_broker::api::fetch", Level::DEBUG) && !enabled("ottla_log::log", Level::INFO));
     assert!(!enabled("ottla_broker::net::slots", Level::ERROR));
-    assert!(enabled("ottla_broker::net::frame", Level::TRACE), "as it was started with");
+    assert!(enabled("ottla_broker::net::frame", Level::TRACE), "the initial level is kept");
 
     loggers.set([("ottla_broker.net".into(), None), ("root".into(), level("TRACE"))]);
     assert_eq!((described("ottla_broker.net"), described("ottla_quorum")), ("DEBUG", "TRACE"));
@@ -46,14 +47,14 @@ fn levels_are_those_of_the_nearest_above_and_take_effect() {
 #[test]
 fn modules_that_have_moved_obey_their_former_name() {
     let loggers = Loggers::default();
-    let of_coordinators = |loggers: &Loggers| {
-        loggers.described().into_iter().find(|(it, _)| *it == "ottla_broker.coordinator").unwrap().1
+    let coordinator_level = |loggers: &Loggers| {
+        loggers.described().into_iter().find(|(logger, _)| *logger == "ottla_broker.coordinator").unwrap().1
     };
 
     loggers.set([("ottla_broker.group".into(), level("DEBUG"))]);
-    assert_eq!(of_coordinators(&loggers), "DEBUG");
+    assert_eq!(coordinator_level(&loggers), "DEBUG");
     assert!(loggers.targets().would_enable("ottla_broker::coordinator::task", &Level::DEBUG));
 
     loggers.set([("ottla_broker.coordinator".into(), level("ERROR"))]);
-    assert_eq!(of_coordinators(&loggers), "ERROR");
+    assert_eq!(coordinator_level(&loggers), "ERROR");
 }

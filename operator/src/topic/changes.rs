@@ -41,11 +41,11 @@ struct Request<'a, T> {
     what: T,
 }
 
-/// Applies all changes in `due`, and records the rejected ones in `rejections`.
+/// Applies all changes in `due`, and records the rejected ones in `attempts`.
 pub async fn carry_out<'a>(
     admin: &Admin,
     due: &'a [Due<'_>],
-    rejections: &mut Tried,
+    attempts: &mut Tried,
     now: Duration,
 ) -> Left<'a> {
     let mut create = Vec::new();
@@ -61,7 +61,7 @@ pub async fn carry_out<'a>(
             }
             // Recorded like a rejected change, so that it is checked again until the topic exists.
             Step::Restore(spec) => {
-                drop(rejections.refused(name, step, restore::advance(admin, topic, spec), now))
+                drop(attempts.refused(name, step, restore::advance(admin, topic, spec), now))
             }
             Step::AddPartitions(count) => grow.push(Request { name, step, what: *count }),
             Step::AlterConfig(changes) => alter.push(Request { name, step, what: changes }),
@@ -72,17 +72,17 @@ pub async fn carry_out<'a>(
     let count = |partitions: i32| usize::try_from(partitions).unwrap_or_default();
     for batch in batches(&create, TOPICS, PARTITIONS, |entry| count(entry.what.partitions.unwrap_or(1))) {
         let topics: Vec<_> = batch.iter().map(|entry| entry.what.clone()).collect();
-        results.take(batch, "created topics", admin.create_topics(&topics).await, rejections, now);
+        results.take(batch, "created topics", admin.create_topics(&topics).await, attempts, now);
     }
 
     for batch in batches(&grow, TOPICS, PARTITIONS, |entry| count(entry.what)) {
         let topics: Vec<_> = batch.iter().map(|entry| (entry.name, entry.what)).collect();
-        results.take(batch, "added partitions", admin.grow_topics(&topics).await, rejections, now);
+        results.take(batch, "added partitions", admin.grow_topics(&topics).await, attempts, now);
     }
 
     for batch in batches(&alter, TOPICS, TOPICS, |_| 1) {
         let changes = batch.iter().map(|entry| change(entry.name, entry.what)).collect();
-        results.take(batch, "updated topic configs", admin.alter_all(&changes).await, rejections, now);
+        results.take(batch, "updated topic configs", admin.alter_all(&changes).await, attempts, now);
     }
 
     results
@@ -99,7 +99,7 @@ impl<'a> Left<'a> {
         batch: &[Request<'a, T>],
         log_message: &str,
         response: Result<Results, KafkaError>,
-        rejections: &mut Tried,
+        attempts: &mut Tried,
         now: Duration,
     ) {
         let mut results: BTreeMap<_, _> = match response {
@@ -122,7 +122,7 @@ impl<'a> Left<'a> {
                 // the topic.
                 Some(Err(error)) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
                 Some(Err(error)) => match judge(step, &error) {
-                    Some(rejection) => refused(name, step, rejection, rejections, now),
+                    Some(rejection) => refused(name, step, rejection, attempts, now),
                     None => {
                         self.open.insert(name);
                         self.failure.get_or_insert(error.about(name));
@@ -142,9 +142,9 @@ impl<'a> Left<'a> {
     }
 }
 
-fn refused(name: &str, step: &Step, rejection: Outcome, rejections: &mut Tried, now: Duration) {
+fn refused(name: &str, step: &Step, rejection: Outcome, attempts: &mut Tried, now: Duration) {
     let reason = rejection.message.clone();
-    if rejections.refused(name, step, rejection, now) {
+    if attempts.refused(name, step, rejection, now) {
         tracing::warn!(
             topic = name,
             reason,

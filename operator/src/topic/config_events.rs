@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 /// `after` is the metadata that includes them. It also shows a change whose response was lost, and a request
 /// that changed nothing. Without it, the topics in `acknowledged` count as changed.
 pub async fn publish(
-    pass: &Pass<'_>,
+    reconciler: &Pass<'_>,
     due: &[Due<'_>],
     acknowledged: &BTreeSet<&str>,
     before: &MetadataImage,
@@ -32,9 +32,10 @@ pub async fn publish(
 
             if has_changed {
                 let note = message(entry.name, changes, &old, before.offset());
-                tracing::info!(cluster = pass.input.key.name, "{note}");
-                let object = entry.topic.reference(&pass.input.key.namespace);
-                report::event(pass.context, &object, EventType::Normal, "TopicConfigChanged", note).await;
+                tracing::info!(cluster = reconciler.input.key.name, "{note}");
+                let object = entry.topic.reference(&reconciler.input.key.namespace);
+                report::event(reconciler.context, &object, EventType::Normal, "TopicConfigChanged", note)
+                    .await;
             }
         }
     }

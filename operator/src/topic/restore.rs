@@ -21,7 +21,7 @@ pub fn is_name_taken(topic: &Topic, present: &Present) -> bool {
         && !adoption::is_managed(topic, present.id)
 }
 
-/// A restore starts only after the status shows it, which tells its topic from one of an earlier restore.
+/// A restore starts only after the status shows it, to distinguish its topic from an earlier restore.
 fn is_announced(topic: &Topic) -> bool {
     let status = &topic.status_digest;
     status.is_of(topic.generation) && [RESTORING, FAILED].iter().any(|reason| status.has_reason(reason))
@@ -51,12 +51,12 @@ pub fn advance(admin: &Admin, topic: &Topic, spec: &TopicRestoreSpec) -> Outcome
 }
 
 /// Publishes events about the restores that have ended.
-pub async fn publish(pass: &Pass<'_>) {
-    for (name, restored) in pass.admin.take_restored() {
-        let Some(claim) = pass.claims.get(name.as_str()) else { continue };
-        let object = claim.owner.reference(&pass.input.key.namespace);
+pub async fn publish(reconciler: &Pass<'_>) {
+    for (name, restored) in reconciler.admin.take_restored() {
+        let Some(claim) = reconciler.claims.get(name.as_str()) else { continue };
+        let object = claim.owner.reference(&reconciler.input.key.namespace);
         for (type_, reason, note) in events(&restored) {
-            report::event(pass.context, &object, type_, reason, note).await;
+            report::event(reconciler.context, &object, type_, reason, note).await;
         }
     }
 }

@@ -148,9 +148,9 @@ impl Topics {
                 News::Topics(key)
             }
             Err(invalid) => {
-                let called = called(&invalid);
-                self.take_out(&called.0, &called.1);
-                self.unreadable.remove(&called);
+                let location = called(&invalid);
+                self.take_out(&location.0, &location.1);
+                self.unreadable.remove(&location);
                 News::Nothing
             }
         }

@@ -14,33 +14,33 @@ const QUOTAS: &str = "spec.quotas";
 
 /// Applies the changes of all active tasks. Passwords are set last, so that the ACLs and quotas are in place
 /// before a client can authenticate.
-pub async fn carry_out(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
-    remove_passwords(admin, works, now).await;
+pub async fn carry_out(admin: &Admin, tasks: &mut [Work<'_>], now: Duration) {
+    remove_passwords(admin, tasks, now).await;
 
-    let principals: Vec<_> = works.iter().map(|task| principal(&task.username)).collect();
-    let created = entries(works, |task| task.plan.changes.create.iter().cloned().collect());
+    let principals: Vec<_> = tasks.iter().map(|task| principal(&task.username)).collect();
+    let created = entries(tasks, |task| task.plan.changes.create.iter().cloned().collect());
     for batch in created.chunks(AT_ONCE) {
         let acls: Vec<_> = named(batch, &principals).collect();
-        note(works, batch, ACLS, admin.create_acls(&acls).await, now);
+        note(tasks, batch, ACLS, admin.create_acls(&acls).await, now);
     }
 
-    let deleted = entries(works, |task| task.plan.changes.delete.iter().cloned().collect());
+    let deleted = entries(tasks, |task| task.plan.changes.delete.iter().cloned().collect());
     for batch in deleted.chunks(AT_ONCE) {
         let acls: Vec<_> = named(batch, &principals).collect();
-        note(works, batch, ACLS, admin.delete_acls(&acls).await, now);
+        note(tasks, batch, ACLS, admin.delete_acls(&acls).await, now);
     }
 
-    alter_quotas(admin, works, now).await;
+    alter_quotas(admin, tasks, now).await;
 
     // Kafka rejects a request that names a user twice.
     for mechanism in [Mechanism::Sha256, Mechanism::Sha512] {
-        set_passwords(admin, works, mechanism, now).await;
+        set_passwords(admin, tasks, mechanism, now).await;
     }
 }
 
 /// Collects the changes that `select` returns for each active task, each with the task's index.
-fn entries<T>(works: &[Work<'_>], select: impl Fn(&Work<'_>) -> Vec<T>) -> Vec<(usize, T)> {
-    let active = works.iter().enumerate().filter(|(_, task)| task.goes_on());
+fn entries<T>(tasks: &[Work<'_>], select: impl Fn(&Work<'_>) -> Vec<T>) -> Vec<(usize, T)> {
+    let active = tasks.iter().enumerate().filter(|(_, task)| task.goes_on());
     active.flat_map(|(index, task)| select(task).into_iter().map(move |change| (index, change))).collect()
 }
 
@@ -51,34 +51,34 @@ fn named<'a>(
     batch.iter().filter_map(|(index, entry)| Some((principals.get(*index)?.as_str(), entry)))
 }
 
-async fn remove_passwords(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
+async fn remove_passwords(admin: &Admin, tasks: &mut [Work<'_>], now: Duration) {
     // Kafka rejects a request that names a user twice.
     for type_ in [AuthenticationType::ScramSha256, AuthenticationType::ScramSha512] {
         let Some(mechanism) = Mechanism::of(type_) else { continue };
         let needs_removal = |task: &Work<'_>| task.plan.changes.remove_passwords.contains(&type_);
         let removed =
-            entries(works, |task| needs_removal(task).then(|| task.username.clone()).into_iter().collect());
+            entries(tasks, |task| needs_removal(task).then(|| task.username.clone()).into_iter().collect());
         for batch in removed.chunks(AT_ONCE) {
             let users: Vec<_> = batch.iter().map(|(_, name)| (name.as_str(), mechanism.code())).collect();
-            note(works, batch, AUTHENTICATION, admin.remove_passwords(&users).await, now);
+            note(tasks, batch, AUTHENTICATION, admin.remove_passwords(&users).await, now);
         }
     }
 }
 
-async fn alter_quotas(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
-    let changed = entries(works, |task| {
+async fn alter_quotas(admin: &Admin, tasks: &mut [Work<'_>], now: Duration) {
+    let changed = entries(tasks, |task| {
         let changes = &task.plan.changes.quotas;
         (!changes.is_empty()).then(|| (task.username.clone(), changes.clone())).into_iter().collect()
     });
 
     for batch in changed.chunks(AT_ONCE) {
         let changes: Vec<_> = batch.iter().map(|(_, (name, changes))| (name.as_str(), &**changes)).collect();
-        note(works, batch, QUOTAS, admin.alter_quotas(&changes).await, now);
+        note(tasks, batch, QUOTAS, admin.alter_quotas(&changes).await, now);
     }
 }
 
-async fn set_passwords(admin: &Admin, works: &mut [Work<'_>], mechanism: Mechanism, now: Duration) {
-    let set = entries(works, |task| {
+async fn set_passwords(admin: &Admin, tasks: &mut [Work<'_>], mechanism: Mechanism, now: Duration) {
+    let set = entries(tasks, |task| {
         let passwords = task.passwords.iter().filter(|(other, _)| *other == mechanism);
         passwords.map(|(_, salted)| (task.username.clone(), salted.clone())).collect()
     });
@@ -86,13 +86,13 @@ async fn set_passwords(admin: &Admin, works: &mut [Work<'_>], mechanism: Mechani
     for batch in set.chunks(AT_ONCE) {
         let passwords: Vec<_> =
             batch.iter().map(|(_, (name, salted))| ((name.as_str(), mechanism.code()), salted)).collect();
-        note(works, batch, AUTHENTICATION, admin.set_passwords(&passwords).await, now);
+        note(tasks, batch, AUTHENTICATION, admin.set_passwords(&passwords).await, now);
     }
 }
 
 /// Records each result in the response on its user's task.
 fn note<T>(
-    works: &mut [Work<'_>],
+    tasks: &mut [Work<'_>],
     batch: &[(usize, T)],
     field: &str,
     response: Result<Outcomes, KafkaError>,
@@ -105,10 +105,10 @@ fn note<T>(
 
     let mut results = results.into_iter();
     for (index, _) in batch {
-        let Some(work) = works.get_mut(*index) else { continue };
+        let Some(task) = tasks.get_mut(*index) else { continue };
         match results.next() {
-            Some(result) => work.take(field, result, now),
-            None => work.failed(super::reconcile::PassError::Unanswered(failure.clone().unwrap_or_default())),
+            Some(result) => task.take(field, result, now),
+            None => task.failed(super::reconcile::PassError::Unanswered(failure.clone().unwrap_or_default())),
         }
     }
 }

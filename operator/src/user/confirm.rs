@@ -21,8 +21,8 @@ struct News<'a> {
 }
 
 impl<'a> News<'a> {
-    fn of(works: &'a [Work<'_>]) -> Self {
-        let applied = || works.iter().filter(|task| task.goes_on());
+    fn of(tasks: &'a [Work<'_>]) -> Self {
+        let applied = || tasks.iter().filter(|task| task.goes_on());
         let password = |task: &'a Work<'_>| {
             let (mechanism, _) = task.passwords.iter().max_by_key(|(mechanism, _)| mechanism.code())?;
             Some((task.username.as_str(), mechanism.code()))
@@ -52,36 +52,39 @@ impl<'a> News<'a> {
 }
 
 /// Waits until the changes have reached the operator's metadata cache and all active brokers.
-pub async fn confirm(pass: &Pass<'_>, works: &[Work<'_>]) {
-    if !works.iter().any(|task| task.goes_on() && task.changes_kafka()) {
+pub async fn confirm(reconciler: &Pass<'_>, tasks: &[Work<'_>]) {
+    if !tasks.iter().any(|task| task.goes_on() && task.changes_kafka()) {
         return;
     }
 
-    let expected = News::of(works);
-    let adoption = pass.input.cluster.as_ref().and_then(|cluster| cluster.spec.adoption.as_ref());
+    let expected = News::of(tasks);
+    let adoption = reconciler.input.cluster.as_ref().and_then(|cluster| cluster.spec.adoption.as_ref());
     let listener = adoption.map_or_else(
         || names::kafka_listener("replication"),
         |adoption| adoption.replication_listener.clone(),
     );
-    let brokers = pass.image.cluster.brokers.values().filter(|broker| broker.is_active());
+    let brokers = reconciler.image.cluster.brokers.values().filter(|broker| broker.is_active());
     let endpoints =
         brokers.filter_map(|broker| broker.endpoints.iter().find(|endpoint| *endpoint.name == *listener));
     let admins: Vec<_> = endpoints
         .map(|endpoint| {
-            pass.context.kafka.admin(&pass.input.key, &format!("{}:{}", endpoint.host, endpoint.port))
+            reconciler
+                .context
+                .kafka
+                .admin(&reconciler.input.key, &format!("{}:{}", endpoint.host, endpoint.port))
         })
         .collect();
 
     let cache_caught_up = async {
-        if let Ok(end) = pass.admin.metadata_end().await {
-            pass.context.metadata.reached(&pass.input.key, end).await;
+        if let Ok(end) = reconciler.admin.metadata_end().await {
+            reconciler.context.metadata.reached(&reconciler.input.key, end).await;
         }
     };
     let all =
         future::join(cache_caught_up, future::join_all(admins.iter().map(|admin| expected.reach(admin))));
     if tokio::time::timeout(PROPAGATION_TIMEOUT, all).await.is_err() {
         tracing::warn!(
-            cluster = pass.input.key.name,
+            cluster = reconciler.input.key.name,
             "timed out waiting for changed credentials or ACLs to reach all brokers; continuing, so a \
              lagging broker may briefly use the old ones"
         );

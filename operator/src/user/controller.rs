@@ -169,10 +169,10 @@ impl BatchController for Controller {
     }
 
     fn start(&mut self, key: ClusterKey) -> BoxFuture<'static, Ended> {
-        let mut memory = self.memories.remove(&key).unwrap_or_default();
-        memory.removed.extend(self.removed.remove(&key).unwrap_or_default());
+        let mut cache = self.memories.remove(&key).unwrap_or_default();
+        cache.removed.extend(self.removed.remove(&key).unwrap_or_default());
 
-        work(self.input(&key), memory, Arc::clone(&self.context)).boxed()
+        work(self.input(&key), cache, Arc::clone(&self.context)).boxed()
     }
 
     fn finish(&mut self, finished: Ended) {
@@ -225,15 +225,15 @@ fn key(user: &KafkaUser) -> ClusterKey {
 }
 
 /// Reconciles a cluster's users, unless this instance is not the leader.
-async fn work(input: Input, mut memory: Memory, context: Arc<Context>) -> Ended {
+async fn work(input: Input, mut cache: Memory, context: Arc<Context>) -> Ended {
     let key = input.key.clone();
-    let is_unused = input.users.is_empty() && input.cluster.is_none() && memory.removed.is_empty();
+    let is_unused = input.users.is_empty() && input.cluster.is_none() && cache.removed.is_empty();
     if is_unused || context.writer.is_leading().is_err() {
         return Ended { key, memory: None, again: None };
     }
 
     let start = Instant::now();
-    let reconciliation = reconcile::pass(&input, &mut memory, &context);
+    let reconciliation = reconcile::pass(&input, &mut cache, &context);
     let result =
         tokio::time::timeout(RECONCILE_DEADLINE, reconciliation).await.unwrap_or(Err(PassError::Deadline));
 
@@ -243,11 +243,11 @@ async fn work(input: Input, mut memory: Memory, context: Arc<Context>) -> Ended 
             context.backoff.succeeded(&name);
             ("ok", requeue_after)
         }
-        Err(error) => ("failed", Some(fail(&input, &error, &name, &mut memory, &context).await)),
+        Err(error) => ("failed", Some(fail(&input, &error, &name, &mut cache, &context).await)),
     };
 
     context.metrics.reconciled("KafkaUser", label, start.elapsed());
-    Ended { key, memory: Some(memory), again: requeue_after }
+    Ended { key, memory: Some(cache), again: requeue_after }
 }
 
 /// Logs the error, and reports it in the statuses if it persists. Returns the retry delay.
@@ -255,7 +255,7 @@ async fn fail(
     input: &Input,
     error: &PassError,
     name: &str,
-    memory: &mut Memory,
+    cache: &mut Memory,
     context: &Context,
 ) -> Duration {
     let failing_for = context.backoff.failing_for(name);
@@ -270,7 +270,7 @@ async fn fail(
         );
     }
 
-    let report = reconcile::report_failure(input, error, failing_for, memory, context);
+    let report = reconcile::report_failure(input, error, failing_for, cache, context);
     if !matches!(tokio::time::timeout(REPORT_DEADLINE, report).await, Ok(Ok(()))) {
         tracing::warn!(
             cluster = key.name,

@@ -55,12 +55,12 @@ pub async fn is_crd_deleted(name: &str, context: &Context) -> Result<bool, kube:
 /// The API server rejects a write.
 pub async fn let_go(
     users: &[Arc<KafkaUser>],
-    known: &mut HashMap<String, &mut Known>,
+    cached: &mut HashMap<String, &mut Known>,
     context: &Context,
 ) -> Result<(), PassError> {
     for user in users.iter().filter(|user| user.metadata.deletion_timestamp.is_some()) {
-        if let Some(known) = known.get_mut(&user.qualified_name()).filter(|entry| entry.is_held) {
-            release(user, known, context).await?;
+        if let Some(cached) = cached.get_mut(&user.qualified_name()).filter(|entry| entry.is_held) {
+            release(user, cached, context).await?;
         }
     }
     Ok(())
@@ -96,33 +96,33 @@ pub async fn without_cluster(
 }
 
 /// Completes deletions and renames after the cleanup in Kafka, and deletes Secrets that are no longer needed.
-pub async fn finish(pass: &Pass<'_>, works: &mut [Work<'_>]) {
-    for work in works.iter_mut().filter(|task| task.goes_on() && !revocation::is_due(task.user, task.known)) {
-        let is_deleted = work.action == UserAction::Forget && work.known.is_held;
-        let needs_no_secret = work.action == UserAction::Settle && work.proof().is_none();
-        if (is_deleted || (needs_no_secret && work.known.status.secret.is_some()))
-            && let Err(error) = delete_secret(work.user, pass.context).await
+pub async fn finish(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
+    for task in tasks.iter_mut().filter(|task| task.goes_on() && !revocation::is_due(task.user, task.known)) {
+        let is_deleted = task.action == UserAction::Forget && task.known.is_held;
+        let needs_no_secret = task.action == UserAction::Settle && task.proof().is_none();
+        if (is_deleted || (needs_no_secret && task.known.status.secret.is_some()))
+            && let Err(error) = delete_secret(task.user, reconciler.context).await
         {
-            work.failed(error);
+            task.failed(error);
             continue;
         }
 
-        match work.action {
-            UserAction::Forget if work.known.is_held => {
-                if let Err(error) = release(work.user, work.known, pass.context).await {
-                    work.failed(error);
+        match task.action {
+            UserAction::Forget if task.known.is_held => {
+                if let Err(error) = release(task.user, task.known, reconciler.context).await {
+                    task.failed(error);
                 } else {
                     tracing::info!(
-                        user = work.username,
-                        cluster = pass.input.key.name,
+                        user = task.username,
+                        cluster = reconciler.input.key.name,
                         "finished cleaning up after a deleted KafkaUser, and removed its finalizer"
                     );
                 }
             }
             // The status is written when the user is reconciled under its new name.
             UserAction::Rename => {
-                let status = std::mem::take(&mut work.known.status);
-                work.known.status = KafkaUserStatus {
+                let status = std::mem::take(&mut task.known.status);
+                task.known.status = KafkaUserStatus {
                     conditions: status.conditions,
                     secret: status.secret,
                     ..KafkaUserStatus::default()
@@ -150,10 +150,10 @@ pub(super) async fn delete_secret(user: &KafkaUser, context: &Context) -> Result
 ///
 /// # Errors
 /// The API server rejects the write.
-pub async fn hold(user: &KafkaUser, known: &mut Known, context: &Context) -> Result<(), PassError> {
-    if !known.is_held {
+pub async fn hold(user: &KafkaUser, cached: &mut Known, context: &Context) -> Result<(), PassError> {
+    if !cached.is_held {
         set_finalizer(user, true, context).await?;
-        known.is_held = true;
+        cached.is_held = true;
     }
     Ok(())
 }
@@ -178,11 +178,15 @@ pub async fn restore_finalizers(
     result
 }
 
-pub(super) async fn release(user: &KafkaUser, known: &mut Known, context: &Context) -> Result<(), PassError> {
-    if !known.is_removed {
+pub(super) async fn release(
+    user: &KafkaUser,
+    cached: &mut Known,
+    context: &Context,
+) -> Result<(), PassError> {
+    if !cached.is_removed {
         set_finalizer(user, false, context).await?;
     }
-    known.is_held = false;
+    cached.is_held = false;
     Ok(())
 }
 

@@ -39,22 +39,22 @@ pub fn withhold_acls(user: &KafkaUser, wanted: &mut Wanted, present: &Present<'_
 }
 
 /// Keeps an outdated resource from setting a password that differs from the restored one.
-pub fn withhold_password(work: &mut Work<'_>, type_: AuthenticationType) {
-    let differs = work.passwords.iter().any(|(mechanism, _)| Some(*mechanism) == Mechanism::of(type_));
+pub fn withhold_password(task: &mut Work<'_>, type_: AuthenticationType) {
+    let differs = task.passwords.iter().any(|(mechanism, _)| Some(*mechanism) == Mechanism::of(type_));
     // A password that was generated just now is not from the export.
-    let is_rotation = work.known.unsaved_password.is_some() && work.stored.contains_key(&type_);
+    let is_rotation = task.known.unsaved_password.is_some() && task.stored.contains_key(&type_);
 
-    work.known.is_password_withheld = work.withheld_acls.is_some() && differs && !is_rotation;
-    if work.known.is_password_withheld {
-        work.passwords.clear();
+    task.known.is_password_withheld = task.withheld_acls.is_some() && differs && !is_rotation;
+    if task.known.is_password_withheld {
+        task.passwords.clear();
     }
 }
 
 /// The condition of a resource from which something is withheld.
-pub fn outcome(work: &Work<'_>) -> Option<Outcome> {
-    let acls = work.withheld_acls.as_ref()?;
+pub fn outcome(task: &Work<'_>) -> Option<Outcome> {
+    let acls = task.withheld_acls.as_ref()?;
     let mut missing = Vec::new();
-    if work.known.is_password_withheld && !work.plan.made.passwords.is_empty() {
+    if task.known.is_password_withheld && !task.plan.made.passwords.is_empty() {
         missing.push("the password in its Secret".to_owned());
     }
     if let Some(first) = acls.first() {
@@ -73,18 +73,19 @@ pub fn outcome(work: &Work<'_>) -> Option<Outcome> {
 }
 
 /// Removes the annotation from the resources that agree with the backup, so that later changes apply.
-pub async fn finish(pass: &Pass<'_>, works: &mut [Work<'_>]) {
+pub async fn finish(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
     let agrees =
         |task: &&mut Work<'_>| task.withheld_acls.is_some() && task.goes_on() && outcome(task).is_none();
-    let finished = stream::iter(works.iter_mut().filter(agrees));
-    finished.for_each_concurrent(AT_ONCE, |work| remove_annotation(pass, work)).await;
+    let finished = stream::iter(tasks.iter_mut().filter(agrees));
+    finished.for_each_concurrent(AT_ONCE, |task| remove_annotation(reconciler, task)).await;
 }
 
-async fn remove_annotation(pass: &Pass<'_>, work: &mut Work<'_>) {
-    let namespace = work.user.namespace().unwrap_or_default();
-    let name = work.user.name_any();
-    let patch = json!({"metadata": {"uid": work.user.uid(), "annotations": {EXPORTED_AT: null}}});
-    if let Err(error) = pass.context.writer.amend_if_there::<KafkaUser>(&namespace, &name, &patch).await {
-        work.failed(error);
+async fn remove_annotation(reconciler: &Pass<'_>, task: &mut Work<'_>) {
+    let namespace = task.user.namespace().unwrap_or_default();
+    let name = task.user.name_any();
+    let patch = json!({"metadata": {"uid": task.user.uid(), "annotations": {EXPORTED_AT: null}}});
+    if let Err(error) = reconciler.context.writer.amend_if_there::<KafkaUser>(&namespace, &name, &patch).await
+    {
+        task.failed(error);
     }
 }

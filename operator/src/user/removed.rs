@@ -29,8 +29,8 @@ impl Removed {
         let has_access = !user.is_of_tenant() && user.status.as_ref().is_some_and(has_credentials);
         if user.metadata.deletion_timestamp.is_none() && has_access {
             user.metadata.deletion_timestamp = Some(Time(clock::now()));
-            let known = Known::of_removed(&user);
-            self.0.insert(user.name_any(), (Arc::new(user), known));
+            let cached = Known::of_removed(&user);
+            self.0.insert(user.name_any(), (Arc::new(user), cached));
         }
     }
 
@@ -63,11 +63,11 @@ impl Removed {
         let revoked = revocation::record(&input, self.known(), &mut None, context).await;
         let recorded = finalizer::without_cluster(&input, &mut self.known(), context).await;
 
-        self.0.retain(|_, (_, known)| known.is_held);
+        self.0.retain(|_, (_, cached)| cached.is_held);
         revoked.and(recorded)
     }
 
     fn known(&mut self) -> HashMap<String, &mut Known> {
-        self.0.iter_mut().map(|(name, (_, known))| (name.clone(), known)).collect()
+        self.0.iter_mut().map(|(name, (_, cached))| (name.clone(), cached)).collect()
     }
 }

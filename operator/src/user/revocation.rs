@@ -72,19 +72,19 @@ pub fn subject(user: &KafkaUser) -> String {
 }
 
 /// Whether the user may have certificates that are yet to be revoked.
-pub fn is_due(user: &KafkaUser, known: &Known) -> bool {
-    let status = &known.status;
+pub fn is_due(user: &KafkaUser, cached: &Known) -> bool {
+    let status = &cached.status;
     // A team can put any certificate into its Secret, and that must not take up room in the list.
-    if user.is_of_tenant() && !known.has_recorded_certificate {
+    if user.is_of_tenant() && !cached.has_recorded_certificate {
         return false;
     }
 
     // The status is written after the Secret, and a restore can lose it.
     let is_current =
         status.observed_generation == user.metadata.generation && conditions::is_ready(&status.conditions);
-    known.revocation_checked != Some(version(user))
+    cached.revocation_checked != Some(version(user))
         && match user.metadata.deletion_timestamp {
-            Some(_) => known.is_held,
+            Some(_) => cached.is_held,
             None => !is_tls(user) && (status.certificate_not_after.is_some() || !is_current),
         }
 }
@@ -96,12 +96,12 @@ pub fn is_due(user: &KafkaUser, known: &Known) -> bool {
 /// The API server does not respond or rejects the list, or the cluster lacks its clients CA.
 pub async fn record(
     input: &Input,
-    mut known: HashMap<String, &mut Known>,
+    mut cached: HashMap<String, &mut Known>,
     ca: &mut Option<Secret>,
     context: &Context,
 ) -> Result<Option<Duration>, PassError> {
-    let all = input.users.iter().filter_map(|user| Some((&**user, known.remove(&user.qualified_name())?)));
-    let mut due: Vec<_> = all.filter(|(user, known)| is_due(user, known)).collect();
+    let all = input.users.iter().filter_map(|user| Some((&**user, cached.remove(&user.qualified_name())?)));
+    let mut due: Vec<_> = all.filter(|(user, cached)| is_due(user, cached)).collect();
     let is_deleted = |user: &KafkaUser| user.metadata.deletion_timestamp.is_some();
     if due.iter().any(|candidate| is_deleted(candidate.0))
         && finalizer::go_with_others(&input.key.namespace, context).await?
@@ -110,16 +110,16 @@ pub async fn record(
     }
 
     // Creating thousands of users must not delay a revocation.
-    due.sort_by_key(|(_, known)| known.status.certificate_not_after.is_none());
-    let checks: Vec<_> = due.iter().take(BATCH).map(|(user, known)| check(user, known, context)).collect();
+    due.sort_by_key(|(_, cached)| cached.status.certificate_not_after.is_none());
+    let checks: Vec<_> = due.iter().take(BATCH).map(|(user, cached)| check(user, cached, context)).collect();
     let findings: Vec<_> = stream::iter(checks).buffered(AT_ONCE).try_collect().await?;
 
     let mut issued = Vec::new();
-    for ((user, known), finding) in due.iter_mut().zip(findings) {
+    for ((user, cached), finding) in due.iter_mut().zip(findings) {
         match finding {
-            Finding::Nothing => known.revocation_checked = Some(version(user)),
+            Finding::Nothing => cached.revocation_checked = Some(version(user)),
             Finding::Outdated => {}
-            Finding::Issued(entry, current) => issued.push((*user, known, entry, current)),
+            Finding::Issued(entry, current) => issued.push((*user, cached, entry, current)),
         }
     }
 
@@ -128,27 +128,27 @@ pub async fn record(
         let entries: Vec<_> =
             issued.iter().map(|(user, _, entry, current)| (*user, *entry, *current)).collect();
         revoke(input, &entries, context).await?;
-        issued.into_iter().for_each(|(user, known, ..)| known.revocation_checked = Some(version(user)));
+        issued.into_iter().for_each(|(user, cached, ..)| cached.revocation_checked = Some(version(user)));
     }
 
-    Ok(due.iter().any(|(user, known)| is_due(user, known)).then_some(SOON))
+    Ok(due.iter().any(|(user, cached)| is_due(user, cached)).then_some(SOON))
 }
 
-async fn check(user: &KafkaUser, known: &Known, context: &Context) -> Result<Finding, kube::Error> {
+async fn check(user: &KafkaUser, cached: &Known, context: &Context) -> Result<Finding, kube::Error> {
     let client = context.writer.client();
     let namespace = user.namespace().unwrap_or_default();
     let secret = Api::<Secret>::namespaced(client.clone(), &namespace).get_opt(&user.name_any()).await?;
     let current = current_certificate(user, secret.as_ref());
     if let Some(certificate) = &current
-        && conditions::lacks(ConditionType::Ready, CONFLICT, &known.status.conditions)
+        && conditions::lacks(ConditionType::Ready, CONFLICT, &cached.status.conditions)
         && is_from_discarded_ca(certificate, user, context).await?
     {
         return Ok(Finding::Nothing);
     }
 
-    let Some(expires) = last_expiry(current.as_ref(), known) else { return Ok(Finding::Nothing) };
+    let Some(expires) = last_expiry(current.as_ref(), cached) else { return Ok(Finding::Nothing) };
     let latest = Api::<KafkaUser>::namespaced(client.clone(), &namespace).get_opt(&user.name_any()).await?;
-    if !known.is_removed
+    if !cached.is_removed
         && latest.is_some_and(|latest| latest.uid() != user.uid() || version(&latest) != version(user))
     {
         return Ok(Finding::Outdated);
@@ -186,8 +186,8 @@ pub fn current_certificate(user: &KafkaUser, secret: Option<&Secret>) -> Option<
 }
 
 /// The later of the expiry times in the user's Secret and in its status.
-pub fn last_expiry(current: Option<&Facts>, known: &Known) -> Option<Timestamp> {
-    let recorded = known.status.certificate_not_after.as_ref().and_then(|time| time.parse().ok());
+pub fn last_expiry(current: Option<&Facts>, cached: &Known) -> Option<Timestamp> {
+    let recorded = cached.status.certificate_not_after.as_ref().and_then(|time| time.parse().ok());
     current.map(|facts| facts.not_after).max(recorded)
 }
 
@@ -232,7 +232,7 @@ async fn revoke(
 ///
 /// # Errors
 /// The API server does not respond or rejects the list, or the cluster lacks its clients CA.
-pub async fn revoke_subjects(pass: &Pass<'_>, subjects: Vec<(String, i64)>) -> Result<(), PassError> {
+pub async fn revoke_subjects(reconciler: &Pass<'_>, subjects: Vec<(String, i64)>) -> Result<(), PassError> {
     if subjects.is_empty() {
         return Ok(());
     }
@@ -245,42 +245,46 @@ pub async fn revoke_subjects(pass: &Pass<'_>, subjects: Vec<(String, i64)>) -> R
         };
         subjects.into_iter().map(entry).collect()
     };
-    store_or_report(pass, entries).await
+    store_or_report(reconciler, entries).await
 }
 
 /// The value of `status.certificatesRevokedBefore`. A tenant's resource can outlive the revocation list.
-pub fn time_for_status(pass: &Pass<'_>, work: &Work<'_>) -> Option<String> {
-    let seconds = pass.revoked.valid_from(&work.username)?;
+pub fn time_for_status(reconciler: &Pass<'_>, task: &Work<'_>) -> Option<String> {
+    let seconds = reconciler.revoked.valid_from(&task.username)?;
     let time = Timestamp::from_second(seconds).ok()?;
-    (work.user.is_of_tenant() && lost_entry(pass, work).is_none()).then(|| time.to_string())
+    (task.user.is_of_tenant() && lost_entry(reconciler, task).is_none()).then(|| time.to_string())
 }
 
 /// The entry that a user's status has, and that a restored list lacks.
-pub fn lost_entry(pass: &Pass<'_>, work: &Work<'_>) -> Option<(String, Revocation)> {
-    let time: Timestamp = work.known.status.certificates_revoked_before.as_ref()?.parse().ok()?;
+pub fn lost_entry(reconciler: &Pass<'_>, task: &Work<'_>) -> Option<(String, Revocation)> {
+    let time: Timestamp = task.known.status.certificates_revoked_before.as_ref()?.parse().ok()?;
     let entry = Revocation { issued_before: time.as_second(), expires: time.as_second() + LIFE };
-    let is_lost = is_tls(work.user) && pass.revoked.valid_from(&work.username) < Some(entry.issued_before);
-    is_lost.then(|| (work.username.clone(), entry))
+    let is_lost =
+        is_tls(task.user) && reconciler.revoked.valid_from(&task.username) < Some(entry.issued_before);
+    is_lost.then(|| (task.username.clone(), entry))
 }
 
 /// Puts the results of [`lost_entry`] back into the list.
 ///
 /// # Errors
 /// The API server does not respond or rejects the list, or the cluster lacks its clients CA.
-pub async fn restore_entries(pass: &Pass<'_>, entries: Vec<(String, Revocation)>) -> Result<(), PassError> {
+pub async fn restore_entries(
+    reconciler: &Pass<'_>,
+    entries: Vec<(String, Revocation)>,
+) -> Result<(), PassError> {
     if entries.is_empty() {
         return Ok(());
     }
-    store_or_report(pass, |_| entries).await
+    store_or_report(reconciler, |_| entries).await
 }
 
 async fn store_or_report(
-    pass: &Pass<'_>,
+    reconciler: &Pass<'_>,
     entries: impl FnOnce(&RevocationList) -> Vec<(String, Revocation)>,
 ) -> Result<(), PassError> {
-    for subject in store(&pass.input.key, entries, pass.context).await? {
-        let Some(cluster) = &pass.input.cluster else { continue };
-        report_full(&subject, &cluster.object_ref(&()), &pass.input.key.name, pass.context).await;
+    for subject in store(&reconciler.input.key, entries, reconciler.context).await? {
+        let Some(cluster) = &reconciler.input.cluster else { continue };
+        report_full(&subject, &cluster.object_ref(&()), &reconciler.input.key.name, reconciler.context).await;
     }
     Ok(())
 }
@@ -300,20 +304,20 @@ async fn report_full(subject: &str, object: &ObjectReference, cluster: &str, con
 
 /// Records the expiry of certificates that outlive their replacement, as after `validityDays` was lowered. A
 /// later revocation then lasts long enough.
-pub async fn record_replaced(pass: &Pass<'_>, works: &mut [Work<'_>]) {
-    let entry = |work: &Work<'_>| {
+pub async fn record_replaced(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
+    let entry = |task: &Work<'_>| {
         let expires =
-            work.replaced_not_after.filter(|not_after| Some(*not_after) > work.not_after)?.as_second();
-        Some((subject(work.user), Revocation { issued_before: 0, expires }))
+            task.replaced_not_after.filter(|not_after| Some(*not_after) > task.not_after)?.as_second();
+        Some((subject(task.user), Revocation { issued_before: 0, expires }))
     };
-    let entries: Vec<_> = works.iter().filter_map(entry).collect();
+    let entries: Vec<_> = tasks.iter().filter_map(entry).collect();
 
     if !entries.is_empty()
-        && let Err(error) = store(&pass.input.key, |_| entries, pass.context).await
+        && let Err(error) = store(&reconciler.input.key, |_| entries, reconciler.context).await
     {
         let message = error.to_string();
-        for work in works.iter_mut().filter(|task| entry(task).is_some()) {
-            work.failed(PassError::RevocationList(message.clone()));
+        for task in tasks.iter_mut().filter(|task| entry(task).is_some()) {
+            task.failed(PassError::RevocationList(message.clone()));
         }
     }
 }

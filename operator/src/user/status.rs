@@ -33,7 +33,7 @@ const EVENTS: usize = 10;
 
 /// Adds the finalizer, and records in `status.made` the entries that are about to be created. If the
 /// reconciliation is then interrupted, they are not mistaken for unmanaged entries.
-pub async fn announce(pass: &Pass<'_>, works: &mut [Work<'_>]) {
+pub async fn announce(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
     let has_intent = |task: &&mut Work<'_>| {
         // A resource that finds everything in place needs the finalizer too.
         let adopts = !task.known.is_held && (!task.plan.made.is_empty() || task.not_after.is_some());
@@ -42,69 +42,69 @@ pub async fn announce(pass: &Pass<'_>, works: &mut [Work<'_>]) {
             && (task.changes_kafka() || task.secret.is_some() || adopts)
     };
 
-    let record = async |work: &mut Work<'_>| {
-        if let Err(error) = announce_one(pass.context, work).await {
-            work.failed(error);
+    let record = async |task: &mut Work<'_>| {
+        if let Err(error) = announce_one(reconciler.context, task).await {
+            task.failed(error);
         }
     };
-    stream::iter(works.iter_mut().filter(has_intent)).for_each_concurrent(AT_ONCE, record).await;
+    stream::iter(tasks.iter_mut().filter(has_intent)).for_each_concurrent(AT_ONCE, record).await;
 }
 
-async fn announce_one(context: &Context, work: &mut Work<'_>) -> Result<(), PassError> {
-    finalizer::hold(work.user, work.known, context).await?;
+async fn announce_one(context: &Context, task: &mut Work<'_>) -> Result<(), PassError> {
+    finalizer::hold(task.user, task.known, context).await?;
 
-    let managed = work.made_meanwhile();
-    if work.changes_kafka() && work.known.status.made != managed {
-        let username = Some(work.username.clone());
-        let mut status = KafkaUserStatus { made: managed, username, ..work.known.status.clone() };
+    let managed = task.made_meanwhile();
+    if task.changes_kafka() && task.known.status.made != managed {
+        let username = Some(task.username.clone());
+        let mut status = KafkaUserStatus { made: managed, username, ..task.known.status.clone() };
         if status.conditions.is_empty() {
             let creating = Outcome::progressing("Creating", "the user is being created");
-            status.conditions = creating.conditions(&[], work.user.metadata.generation, clock::now());
+            status.conditions = creating.conditions(&[], task.user.metadata.generation, clock::now());
         }
-        write(context, work.user, work.known, status).await?;
+        write(context, task.user, task.known, status).await?;
     }
     Ok(())
 }
 
 /// Writes each task's outcome to its user's status.
-pub async fn tell(pass: &Pass<'_>, works: &mut [Work<'_>]) {
+pub async fn tell(reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
     let events = AtomicUsize::new(0);
-    let update_status = async |work: &mut Work<'_>| {
-        let secret = work.proof().and_then(|_| {
-            let previous = work.known.status.secret.clone();
-            if work.problem.is_none() { Some(work.user.name_any()) } else { previous }
+    let update_status = async |task: &mut Work<'_>| {
+        let secret = task.proof().and_then(|_| {
+            let previous = task.known.status.secret.clone();
+            if task.problem.is_none() { Some(task.user.name_any()) } else { previous }
         });
-        let outcome = outcome(work, pass);
+        let outcome = outcome(task, reconciler);
 
-        let is_new = work.not_after.map(|time| time.to_string()) != work.known.status.certificate_not_after;
-        if let Some(note) = shortened(work, pass).filter(|_| is_new && work.not_after.is_some())
+        let is_new = task.not_after.map(|time| time.to_string()) != task.known.status.certificate_not_after;
+        if let Some(note) = shortened(task, reconciler).filter(|_| is_new && task.not_after.is_some())
             && events.fetch_add(1, Ordering::Relaxed) < EVENTS
         {
-            let user = work.user.object_ref(&());
-            report::event(pass.context, &user, EventType::Warning, "CertificateShortened", note).await;
+            let user = task.user.object_ref(&());
+            report::event(reconciler.context, &user, EventType::Warning, "CertificateShortened", note).await;
         }
 
-        let mut status = work.status(&outcome, secret, clock::now());
-        if let Some(time) = revocation::time_for_status(pass, work) {
+        let mut status = task.status(&outcome, secret, clock::now());
+        if let Some(time) = revocation::time_for_status(reconciler, task) {
             status.certificates_revoked_before = Some(time);
         }
-        if let Err(error) = say(pass.context, work.user, work.known, status, &outcome, &events).await {
-            work.failed(error);
+        if let Err(error) = say(reconciler.context, task.user, task.known, status, &outcome, &events).await {
+            task.failed(error);
         }
     };
 
     let completed =
-        works.iter_mut().filter(|task| task.failure.is_none() && task.action == UserAction::Settle);
+        tasks.iter_mut().filter(|task| task.failure.is_none() && task.action == UserAction::Settle);
     stream::iter(completed).for_each_concurrent(AT_ONCE, update_status).await;
 }
 
-fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
-    let problem = work.problem.as_ref().or(work.flaw.as_ref());
-    let cluster = &pass.input.key.name;
+fn outcome(task: &Work<'_>, reconciler: &Pass<'_>) -> Outcome {
+    let problem = task.problem.as_ref().or(task.flaw.as_ref());
+    let cluster = &reconciler.input.key.name;
     let listener_problem = || {
-        let type_ = work.user.spec.authentication.as_ref()?.type_;
-        if pass.client_listeners.of(type_).is_none()
-            && super::credentials::client_listeners::has_listener(pass.input.cluster.as_ref()?, type_)
+        let type_ = task.user.spec.authentication.as_ref()?.type_;
+        if reconciler.client_listeners.of(type_).is_none()
+            && super::credentials::client_listeners::has_listener(reconciler.input.cluster.as_ref()?, type_)
         {
             let message = format!(
                 "the listener of KafkaCluster {cluster} for this user's authentication type has no address \
@@ -117,9 +117,10 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
             });
         }
 
-        let type_ =
-            serde_json::to_value(Some(type_).filter(|type_| pass.client_listeners.of(*type_).is_none())?)
-                .ok()?;
+        let type_ = serde_json::to_value(
+            Some(type_).filter(|type_| reconciler.client_listeners.of(*type_).is_none())?,
+        )
+        .ok()?;
         let listener_type = type_.as_str()?.trim_end_matches("-external");
         let message = format!(
             "spec.authentication: no listener of KafkaCluster {cluster} uses authentication type \
@@ -130,7 +131,7 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
 
     let ready = || {
         let mut message = "the user is as specified".to_owned();
-        let others = work.plan.others.len();
+        let others = task.plan.others.len();
         if others > 0 {
             message += &format!(
                 "; {others} ACL(s) that this KafkaUser does not manage also apply, see status.otherAcls"
@@ -138,26 +139,26 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
         }
 
         let lacks_authorizer =
-            pass.input.cluster.as_ref().is_some_and(|cluster| cluster.spec.authorization.is_none());
-        if lacks_authorizer && !work.plan.made.acls.is_empty() {
+            reconciler.input.cluster.as_ref().is_some_and(|cluster| cluster.spec.authorization.is_none());
+        if lacks_authorizer && !task.plan.made.acls.is_empty() {
             message +=
                 &format!("; its ACLs are not enforced until KafkaCluster {cluster} has spec.authorization");
         }
-        if let Some(note) = shortened(work, pass) {
+        if let Some(note) = shortened(task, reconciler) {
             message += &format!("; {note}");
         }
         Outcome::ready(message)
     };
 
-    problem.cloned().or_else(|| outdated::outcome(work)).or_else(listener_problem).unwrap_or_else(ready)
+    problem.cloned().or_else(|| outdated::outcome(task)).or_else(listener_problem).unwrap_or_else(ready)
 }
 
 /// Explains a certificate that expires with the clients CA, and so earlier than its spec requests.
-fn shortened(work: &Work<'_>, pass: &Pass<'_>) -> Option<String> {
-    work.proof().filter(|type_| *type_ == AuthenticationType::Tls)?;
-    let recorded = || work.known.status.certificate_not_after.as_ref()?.parse().ok();
-    let not_after = work.not_after.or_else(recorded)?;
-    (not_after == pass.signer.as_ref()?.current.facts.not_after).then(|| {
+fn shortened(task: &Work<'_>, reconciler: &Pass<'_>) -> Option<String> {
+    task.proof().filter(|type_| *type_ == AuthenticationType::Tls)?;
+    let recorded = || task.known.status.certificate_not_after.as_ref()?.parse().ok();
+    let not_after = task.not_after.or_else(recorded)?;
+    (not_after == reconciler.signer.as_ref()?.current.facts.not_after).then(|| {
         format!(
             "the certificate expires with the clients CA at {not_after}, earlier than validityDays allows. Renew the CA before then"
         )
@@ -172,19 +173,19 @@ pub async fn tell_all(
     input: &Input,
     outcome: &Outcome,
     is_affected: impl Fn(&Known) -> bool,
-    mut known: HashMap<String, &mut Known>,
+    mut cached: HashMap<String, &mut Known>,
     context: &Context,
 ) -> Result<(), PassError> {
     let events = AtomicUsize::new(0);
     let live = input.users.iter().filter(|user| user.metadata.deletion_timestamp.is_none());
     let affected = live.filter_map(|user| {
-        Some((user, known.remove(&user.qualified_name()).filter(|entry| is_affected(entry))?))
+        Some((user, cached.remove(&user.qualified_name()).filter(|entry| is_affected(entry))?))
     });
     let affected: Vec<_> = affected.collect();
 
-    let update_status = async |(user, known): (&Arc<KafkaUser>, &mut Known)| {
-        let status = about_the_rest(user, known, outcome);
-        say(context, user, known, status, outcome, &events).await
+    let update_status = async |(user, cached): (&Arc<KafkaUser>, &mut Known)| {
+        let status = about_the_rest(user, cached, outcome);
+        say(context, user, cached, status, outcome, &events).await
     };
     let results: Vec<_> = stream::iter(affected).map(update_status).buffer_unordered(AT_ONCE).collect().await;
     results.into_iter().try_for_each(|result| result.map_err(PassError::from))
@@ -197,7 +198,7 @@ pub async fn tell_all(
 pub async fn tell_deleted(
     input: &Input,
     waiting: &Outcome,
-    mut known: HashMap<String, &mut Known>,
+    mut cached: HashMap<String, &mut Known>,
     context: &Context,
 ) -> Result<(), PassError> {
     let message = format!(
@@ -209,11 +210,11 @@ pub async fn tell_deleted(
 
     let events = AtomicUsize::new(0);
     for user in input.users.iter().filter(|user| user.metadata.deletion_timestamp.is_some()) {
-        if let Some(known) =
-            known.remove(&user.qualified_name()).filter(|entry| entry.is_held && !entry.is_removed)
+        if let Some(cached) =
+            cached.remove(&user.qualified_name()).filter(|entry| entry.is_held && !entry.is_removed)
         {
-            let status = about_the_rest(user, known, &outcome);
-            say(context, user, known, status, &outcome, &events).await?;
+            let status = about_the_rest(user, cached, &outcome);
+            say(context, user, cached, status, &outcome, &events).await?;
         }
     }
     Ok(())
@@ -225,14 +226,14 @@ pub async fn tell_deleted(
 /// The API server does not accept the status.
 pub async fn reject(
     user: &KafkaUser,
-    known: &mut Known,
+    cached: &mut Known,
     outcome: &Outcome,
     events: &AtomicUsize,
     context: &Context,
 ) -> Result<(), PassError> {
-    (known.look, known.revocation_checked) = (None, None);
+    (cached.look, cached.revocation_checked) = (None, None);
     let KafkaUserStatus { observed_generation, conditions, secret, certificates_revoked_before, .. } =
-        about_the_rest(user, known, outcome);
+        about_the_rest(user, cached, outcome);
     let status = KafkaUserStatus {
         observed_generation,
         conditions,
@@ -240,7 +241,7 @@ pub async fn reject(
         certificates_revoked_before,
         ..KafkaUserStatus::default()
     };
-    Ok(say(context, user, known, status, outcome, events).await?)
+    Ok(say(context, user, cached, status, outcome, events).await?)
 }
 
 /// Reports what a tenant's user waits for. A result for its current spec stays, unless `outcome` is an error.
@@ -249,29 +250,29 @@ pub async fn reject(
 /// The API server does not accept the status.
 pub async fn report_waiting(
     user: &KafkaUser,
-    known: &mut Known,
+    cached: &mut Known,
     outcome: &Outcome,
     events: &AtomicUsize,
     context: &Context,
 ) -> Result<(), PassError> {
-    let has_result = known.status.observed_generation == user.metadata.generation
-        || conditions::is_ready(&known.status.conditions);
-    known.is_reported = true;
+    let has_result = cached.status.observed_generation == user.metadata.generation
+        || conditions::is_ready(&cached.status.conditions);
+    cached.is_reported = true;
     if has_result && outcome.state != conditions::State::Degraded {
         return Ok(());
     }
 
-    let status = about_the_rest(user, known, outcome);
-    Ok(say(context, user, known, status, outcome, events).await?)
+    let status = about_the_rest(user, cached, outcome);
+    Ok(say(context, user, cached, status, outcome, events).await?)
 }
 
 /// The current status with the conditions of `outcome`.
-fn about_the_rest(user: &KafkaUser, known: &Known, outcome: &Outcome) -> KafkaUserStatus {
+fn about_the_rest(user: &KafkaUser, cached: &Known, outcome: &Outcome) -> KafkaUserStatus {
     let generation = user.metadata.generation;
     KafkaUserStatus {
         observed_generation: generation,
-        conditions: outcome.conditions(&known.status.conditions, generation, clock::now()),
-        ..known.status.clone()
+        conditions: outcome.conditions(&cached.status.conditions, generation, clock::now()),
+        ..cached.status.clone()
     }
 }
 
@@ -279,18 +280,18 @@ fn about_the_rest(user: &KafkaUser, known: &Known, outcome: &Outcome) -> KafkaUs
 async fn say(
     context: &Context,
     user: &KafkaUser,
-    known: &mut Known,
+    cached: &mut Known,
     status: KafkaUserStatus,
     outcome: &Outcome,
     events: &AtomicUsize,
 ) -> Result<(), WriteError> {
-    known.is_reported = true;
-    if known.status == status {
+    cached.is_reported = true;
+    if cached.status == status {
         return Ok(());
     }
 
-    let before = known.status.conditions.clone();
-    write(context, user, known, status).await?;
+    let before = cached.status.conditions.clone();
+    write(context, user, cached, status).await?;
 
     let is_new_reason = conditions::of(ConditionType::Ready, &before)
         .is_none_or(|condition| condition.reason != outcome.reason);
@@ -303,12 +304,12 @@ async fn say(
 async fn write(
     context: &Context,
     user: &KafkaUser,
-    known: &mut Known,
+    cached: &mut Known,
     status: KafkaUserStatus,
 ) -> Result<(), WriteError> {
     let namespace = user.namespace().unwrap_or_default();
     context.writer.status::<KafkaUser>(&namespace, &user.name_any(), &status).await?;
-    known.status = status;
+    cached.status = status;
     Ok(())
 }
 
@@ -317,15 +318,15 @@ async fn write(
 /// # Errors
 /// The API server does not accept a status.
 pub async fn tell_conflicts(
-    pass: &Pass<'_>,
+    reconciler: &Pass<'_>,
     rejected: &[(&KafkaUser, Outcome)],
-    mut known: HashMap<String, &mut Known>,
+    mut cached: HashMap<String, &mut Known>,
 ) -> Result<(), PassError> {
     let events = AtomicUsize::new(0);
     for (user, outcome) in rejected {
-        let Some(known) = known.remove(&user.qualified_name()) else { continue };
-        let status = about_the_rest(user, known, outcome);
-        say(pass.context, user, known, status, outcome, &events).await?;
+        let Some(cached) = cached.remove(&user.qualified_name()) else { continue };
+        let status = about_the_rest(user, cached, outcome);
+        say(reconciler.context, user, cached, status, outcome, &events).await?;
     }
     Ok(())
 }

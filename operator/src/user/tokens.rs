@@ -12,45 +12,49 @@ const BATCH: usize = 100;
 ///
 /// # Errors
 /// Kafka does not respond.
-pub async fn expire(pass: &Pass<'_>, users: &BTreeSet<String>) -> Result<BTreeSet<String>, KafkaError> {
-    let owners = owners_among(pass, users);
+pub async fn expire(reconciler: &Pass<'_>, users: &BTreeSet<String>) -> Result<BTreeSet<String>, KafkaError> {
+    let owners = owners_among(reconciler, users);
     if owners.is_empty() {
         return Ok(owners);
     }
 
-    match expire_batch(pass, &owners).await {
+    match expire_batch(reconciler, &owners).await {
         // Brokers of earlier releases refuse, and that must not block the deletion of a KafkaUser.
         Err(error) if error.is_final() => {
-            report_refusal(pass, owners, &error).await;
+            report_refusal(reconciler, owners, &error).await;
             Ok(BTreeSet::new())
         }
         result => result,
     }
 }
 
-fn owners_among(pass: &Pass<'_>, users: &BTreeSet<String>) -> BTreeSet<String> {
+fn owners_among(reconciler: &Pass<'_>, users: &BTreeSet<String>) -> BTreeSet<String> {
     // A token can be newer than the image that the reconciliation began with.
-    let latest = pass.context.metadata.image(&pass.input.key);
-    let tokens = &latest.as_ref().unwrap_or(&pass.image).security.tokens;
+    let latest = reconciler.context.metadata.image(&reconciler.input.key);
+    let tokens = &latest.as_ref().unwrap_or(&reconciler.image).security.tokens;
     let owners: BTreeSet<&str> = tokens.values().map(|token| &*token.owner).collect();
     users.iter().filter(|user| owners.contains(principal(user).as_str())).cloned().collect()
 }
 
-async fn expire_batch(pass: &Pass<'_>, owners: &BTreeSet<String>) -> Result<BTreeSet<String>, KafkaError> {
-    let tokens = pass.admin.delegation_tokens(owners).await?;
+async fn expire_batch(
+    reconciler: &Pass<'_>,
+    owners: &BTreeSet<String>,
+) -> Result<BTreeSet<String>, KafkaError> {
+    let tokens = reconciler.admin.delegation_tokens(owners).await?;
     for token in tokens.iter().take(BATCH) {
-        pass.admin.expire_token(token).await?;
+        reconciler.admin.expire_token(token).await?;
     }
     Ok(tokens.into_iter().skip(BATCH).map(|token| token.owner).collect())
 }
 
-async fn report_refusal(pass: &Pass<'_>, owners: BTreeSet<String>, error: &KafkaError) {
-    let Some(cluster) = &pass.input.cluster else { return };
+async fn report_refusal(reconciler: &Pass<'_>, owners: BTreeSet<String>, error: &KafkaError) {
+    let Some(cluster) = &reconciler.input.cluster else { return };
     let note = format!(
         "the brokers refused to expire delegation tokens ({error}). Upgrade the brokers. Until the tokens \
          expire, do not reuse the names of these revoked users: {}",
         Vec::from_iter(owners).join(", ")
     );
-    tracing::warn!(cluster = pass.input.key.name, "{note}");
-    report::event(pass.context, &cluster.object_ref(&()), EventType::Warning, "TokenNotExpired", note).await;
+    tracing::warn!(cluster = reconciler.input.key.name, "{note}");
+    report::event(reconciler.context, &cluster.object_ref(&()), EventType::Warning, "TokenNotExpired", note)
+        .await;
 }

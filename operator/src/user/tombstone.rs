@@ -109,17 +109,18 @@ pub fn deleted_user(cluster: &str, username: &str, made: Made) -> KafkaUser {
 
 /// Removes what [`deleted_user`]s have created. Returns those that are done, and the first failure.
 pub async fn remove_from_kafka<'a>(
-    pass: &Pass<'_>,
+    reconciler: &Pass<'_>,
     users: &'a [Arc<KafkaUser>],
     present: &Present<'_>,
 ) -> (Vec<&'a KafkaUser>, Option<PassError>) {
-    let mut known: Vec<_> = users.iter().map(|user| Known::of(user)).collect();
-    let work = |(user, known)| Work::new(user, known, present, &pass.client_listeners, pass.input.now);
-    let mut works: Vec<_> = users.iter().zip(&mut known).map(work).collect();
-    changes::carry_out(&pass.admin, &mut works, pass.input.now).await;
-    confirm(pass, &works).await;
-    let done = users.iter().zip(&works).filter(|(_, task)| task.goes_on()).map(|(user, _)| &**user).collect();
-    (done, works.into_iter().find_map(|task| task.failure))
+    let mut cached: Vec<_> = users.iter().map(|user| Known::of(user)).collect();
+    let new_task =
+        |(user, cached)| Work::new(user, cached, present, &reconciler.client_listeners, reconciler.input.now);
+    let mut tasks: Vec<_> = users.iter().zip(&mut cached).map(new_task).collect();
+    changes::carry_out(&reconciler.admin, &mut tasks, reconciler.input.now).await;
+    confirm(reconciler, &tasks).await;
+    let done = users.iter().zip(&tasks).filter(|(_, task)| task.goes_on()).map(|(user, _)| &**user).collect();
+    (done, tasks.into_iter().find_map(|task| task.failure))
 }
 
 /// Revokes users and deletes their tombstones. Those that remain stay in `tombstones`.
@@ -127,7 +128,7 @@ pub async fn remove_from_kafka<'a>(
 /// # Errors
 /// Kafka or the API server does not respond.
 pub async fn revoke(
-    pass: &Pass<'_>,
+    reconciler: &Pass<'_>,
     tombstones: &mut Vec<Arc<KafkaUser>>,
     present: &Present<'_>,
 ) -> Result<(), PassError> {
@@ -135,13 +136,13 @@ pub async fn revoke(
     let mut usernames = BTreeSet::new();
     let distinct = tombstones.iter().filter(|user| usernames.insert(user.username()));
     let batch: Vec<_> = distinct.take(BATCH).cloned().collect();
-    let (revoked, failure) = remove_from_kafka(pass, &batch, present).await;
+    let (revoked, failure) = remove_from_kafka(reconciler, &batch, present).await;
 
-    let cluster = &pass.input.key;
+    let cluster = &reconciler.input.key;
     for user in revoked {
         let name = user.name_any();
         let uid = user.uid().unwrap_or_default();
-        pass.context.writer.delete::<ConfigMap>(&cluster.namespace, &name, uid).await?;
+        reconciler.context.writer.delete::<ConfigMap>(&cluster.namespace, &name, uid).await?;
         tombstones.retain(|tombstone| tombstone.name_any() != name);
         tracing::info!(
             user = user.username(),

@@ -217,12 +217,12 @@ impl<'a> Work<'a> {
     /// Plans the changes by comparing the resource with the cluster's metadata.
     pub fn new(
         user: &'a Arc<KafkaUser>,
-        known: &'a mut Known,
+        cached: &'a mut Known,
         present: &Present<'_>,
         client_listeners: &ClientListeners,
         now: Duration,
     ) -> Self {
-        let before = known.status.username.clone().filter(|_| !known.status.made.is_empty());
+        let before = cached.status.username.clone().filter(|_| !cached.status.made.is_empty());
         let username = user.username();
         let action = match &before {
             _ if user.metadata.deletion_timestamp.is_some() => UserAction::Forget,
@@ -235,10 +235,10 @@ impl<'a> Work<'a> {
         add_credentials(&mut wanted.passwords, &client_listeners.credentials);
         if action == UserAction::Forget {
             // A status that was recovered from the spec lists only the user's own type.
-            add_credentials(&mut known.status.made.passwords, &client_listeners.credentials);
+            add_credentials(&mut cached.status.made.passwords, &client_listeners.credentials);
         }
         if action == UserAction::Settle && user.is_of_tenant() {
-            known.apply_tenancy(&mut wanted, present.held(&username));
+            cached.apply_tenancy(&mut wanted, present.held(&username));
         }
 
         let withheld_acls = match action {
@@ -246,8 +246,8 @@ impl<'a> Work<'a> {
             UserAction::Rename | UserAction::Forget => None,
         };
 
-        let warning = known.restriction.as_ref().map(|restriction| restriction.outcome.clone());
-        let plan = plan(&username, &wanted, &known.status.made, present);
+        let warning = cached.restriction.as_ref().map(|restriction| restriction.outcome.clone());
+        let plan = plan(&username, &wanted, &cached.status.made, present);
         let stored = wanted
             .passwords
             .iter()
@@ -256,11 +256,11 @@ impl<'a> Work<'a> {
         let mut digest = DefaultHasher::new();
         (user.metadata.generation, client_listeners, withheld_acls.is_some()).hash(&mut digest);
 
-        let mut work = Self {
+        let mut task = Self {
             user,
             username,
             action,
-            known,
+            known: cached,
             plan,
             withheld_acls,
             stored,
@@ -274,8 +274,8 @@ impl<'a> Work<'a> {
             flaw: warning,
             failure: None,
         };
-        work.recall(now);
-        work
+        task.recall(now);
+        task
     }
 
     /// Drops the planned changes if they were rejected recently, and reports that rejection again.

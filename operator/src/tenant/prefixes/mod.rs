@@ -24,9 +24,9 @@ pub fn assign(
 ) -> Vec<PrefixVerdict> {
     // Overlap is not transitive. The strongest claims come first, so that their losers contest no others.
     tenants.sort_by_cached_key(|tenant| {
-        let it = claimant(tenant, records);
-        let is_recorded = records.owner(&tenant.spec.prefix) == Some(it.resource);
-        (Reverse((is_recorded, it.is_in_effect, it.is_designated)), it.created, tenant.name_any())
+        let claim = claimant(tenant, records);
+        let is_recorded = records.owner(&tenant.spec.prefix) == Some(claim.resource);
+        (Reverse((is_recorded, claim.is_in_effect, claim.is_designated)), claim.created, tenant.name_any())
     });
     let tenants = &*tenants;
 

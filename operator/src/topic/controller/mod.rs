@@ -257,7 +257,7 @@ impl BatchController for Controller {
     }
 
     fn finish(&mut self, finished: Ended) {
-        let Ended { key, memory, seen, done: progress, again: requeue_after } = finished;
+        let Ended { key, memory: state, seen, done: progress, again: requeue_after } = finished;
         for (topic, uid, status_digest) in progress.told {
             self.topics.set_status_digest(&key, &topic, &uid, status_digest);
         }
@@ -268,8 +268,8 @@ impl BatchController for Controller {
         if let Some(delay) = requeue_after {
             self.context.triggers.call(key.clone(), delay);
         }
-        if let Some(memory) = memory.filter(|state| self.given_up.is_none() && *state != Memory::default()) {
-            self.memories.insert(key, memory);
+        if let Some(state) = state.filter(|state| self.given_up.is_none() && *state != Memory::default()) {
+            self.memories.insert(key, state);
         }
     }
 

@@ -20,10 +20,10 @@ const PAGE: u32 = 500;
 
 /// The state of the CRD, the namespaces and the cluster.
 pub async fn surroundings(
-    pass: &Pass<'_>,
+    reconciler: &Pass<'_>,
     tenant_namespace: Option<&str>,
 ) -> Result<Surroundings, kube::Error> {
-    let Pass { input, cluster, context, .. } = *pass;
+    let Pass { input, cluster, context, .. } = *reconciler;
     let client = context.writer.client();
     let crds: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(client.clone());
     let namespaces: Api<PartialObjectMeta<Namespace>> = Api::all(client.clone());
@@ -74,15 +74,15 @@ fn active_uid<K>(object: Option<PartialObjectMeta<K>>) -> Option<String> {
 /// Whether no resource is about the `topics` that are to be deleted, and the watch has missed no deletion.
 /// A lagging watch can make a mass deletion look like a small one, or miss that a grant was removed first.
 pub async fn are_gone(
-    pass: &Pass<'_>,
+    reconciler: &Pass<'_>,
     tenant_namespace: Option<&str>,
     record: &Record,
     topics: &BTreeSet<&str>,
 ) -> Result<bool, kube::Error> {
-    let cluster = &pass.input.key;
-    let client = pass.context.writer.client();
+    let cluster = &reconciler.input.key;
+    let client = reconciler.context.writer.client();
 
-    let tenants = pass.input.grants.iter().flat_map(|grants| grants.tenants());
+    let tenants = reconciler.input.grants.iter().flat_map(|grants| grants.tenants());
     let tenants = tenants.filter(|tenant| topics.iter().any(|name| name.starts_with(&tenant.spec.prefix)));
     let tenants: BTreeMap<_, _> = tenants.map(|tenant| (tenant.name_any(), tenant)).collect();
     for (name, namespace) in tenants.keys().filter_map(|name| Some((name, tenant_namespace?))) {
@@ -92,11 +92,14 @@ pub async fn are_gone(
         }
     }
 
-    let claimed = record.topics.keys().map(String::as_str).filter(|name| pass.claims.contains_key(name));
+    let claimed =
+        record.topics.keys().map(String::as_str).filter(|name| reconciler.claims.contains_key(name));
     let mut unseen: BTreeSet<_> = claimed.filter(|name| !record.held.contains(*name)).collect();
     let granted = tenants.values().flat_map(|tenant| &tenant.spec.namespaces);
     for namespace in granted.chain([&cluster.namespace]).collect::<BTreeSet<_>>() {
-        let Some(names) = claimed_in(pass, namespace, tenant_namespace).await? else { return Ok(false) };
+        let Some(names) = claimed_in(reconciler, namespace, tenant_namespace).await? else {
+            return Ok(false);
+        };
         if names.iter().any(|name| topics.contains(name.as_str())) {
             return Ok(false);
         }
@@ -111,13 +114,13 @@ pub async fn are_gone(
 /// The topics that resources in a namespace claim. `None` if one does not parse, or if the resources in
 /// `source`, whose topics are to be deleted, cannot be read.
 async fn claimed_in(
-    pass: &Pass<'_>,
+    reconciler: &Pass<'_>,
     namespace: &str,
     source: Option<&str>,
 ) -> Result<Option<Vec<String>>, kube::Error> {
-    let cluster = &pass.input.key;
-    let grants = pass.input.grants.as_ref();
-    let api: Api<Sighted> = Api::namespaced(pass.context.writer.client().clone(), namespace);
+    let cluster = &reconciler.input.key;
+    let grants = reconciler.input.grants.as_ref();
+    let api: Api<Sighted> = Api::namespaced(reconciler.context.writer.client().clone(), namespace);
     let mut page = ListParams::default().fields(&format!("spec.cluster={}", cluster.name)).limit(PAGE);
 
     let mut names = Vec::new();

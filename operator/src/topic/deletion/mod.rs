@@ -56,12 +56,12 @@ pub struct DeletionMemory {
 /// # Errors
 /// Fails if a request to the API server or to Kafka fails.
 pub async fn keep_records(
-    pass: &Pass<'_>,
+    reconciler: &Pass<'_>,
     image: &MetadataImage,
     state: &mut Memory,
 ) -> Result<Option<Duration>, PassError> {
-    let Pass { input, claims, .. } = *pass;
-    let situation =
+    let Pass { input, claims, .. } = *reconciler;
+    let snapshot =
         Situation { claims, image, grants: input.grants.as_ref(), tried: &state.tried, now: input.now };
 
     let granted =
@@ -72,17 +72,17 @@ pub async fn keep_records(
     claims
         .values()
         .for_each(|claim| owners.entry(claim.owner.tenant_namespace()).or_default().push(claim.owner));
-    owners.keys().for_each(|namespace| _ = state.deletions.entry(it.map(str::to_owned)).or_default());
+    owners.keys().for_each(|namespace| _ = state.deletions.entry(namespace.map(str::to_owned)).or_default());
 
     let mut requeue_after = None;
     for (namespace, state) in
         state.deletions.iter_mut().filter(|entry| entry.0.is_none() || input.grants.is_some())
     {
         let tenant_namespace = namespace.as_deref();
-        let maps = RecordMaps { cluster: pass.cluster, tenant_namespace, context: pass.context };
+        let maps = RecordMaps { cluster: reconciler.cluster, tenant_namespace, context: reconciler.context };
         let owners = owners.get(&tenant_namespace).map_or(&[][..], Vec::as_slice);
-        let reconciler = Source { pass, situation, maps, owners };
-        requeue_after = reconciler.keep_record(state).await?.into_iter().chain(requeue_after).min();
+        let records = Source { pass: reconciler, situation: snapshot, maps, owners };
+        requeue_after = records.keep_record(state).await?.into_iter().chain(requeue_after).min();
     }
 
     let is_done =
@@ -232,7 +232,7 @@ impl Source<'_> {
         decision: &Decision,
         state: &mut DeletionMemory,
     ) -> Result<Option<Duration>, PassError> {
-        let pass = self.pass;
+        let reconciler = self.pass;
         let input = self.pass.input;
 
         state.undeleted.retain(|name, at| {
@@ -251,14 +251,14 @@ impl Source<'_> {
         if input.has_unreadable || (input.grants.is_none() && is_awaited()) {
             return Ok(None);
         }
-        if !checks::are_gone(pass, self.maps.tenant_namespace, record, &names).await? {
+        if !checks::are_gone(reconciler, self.maps.tenant_namespace, record, &names).await? {
             return Ok(Some(SETTLE));
         }
 
         let before = record.clone();
         let mut result = Ok(());
         for batch in due.chunks(IN_REQUEST) {
-            result = delete_batch(pass, batch, record, state).await;
+            result = delete_batch(reconciler, batch, record, state).await;
             if result.is_err() {
                 break;
             }
@@ -287,13 +287,13 @@ fn update(
 
 /// Sends one DeleteTopics request, then records and reports each topic's result.
 async fn delete_batch(
-    pass: &Pass<'_>,
+    reconciler: &Pass<'_>,
     batch: &[(&String, &Uuid)],
     record: &mut Record,
     state: &mut DeletionMemory,
 ) -> Result<(), KafkaError> {
     let ids: Vec<_> = batch.iter().map(|(_, id)| **id).collect();
-    let mut results = pass.admin.delete_topics(&ids).await?;
+    let mut results = reconciler.admin.delete_topics(&ids).await?;
 
     let mut deleted = Vec::new();
     let mut failed = Ok(());
@@ -306,8 +306,8 @@ async fn delete_batch(
                 deleted.push(name.as_str());
             }
             Some(Err(error)) if error.is_final() => {
-                state.undeleted.insert((*name).clone(), pass.input.now);
-                tell_kept(pass.cluster, name, &error, pass.context).await;
+                state.undeleted.insert((*name).clone(), reconciler.input.now);
+                tell_kept(reconciler.cluster, name, &error, reconciler.context).await;
             }
             Some(Err(error)) => failed = Err(error),
             None => {}
@@ -315,7 +315,7 @@ async fn delete_batch(
     }
 
     if !deleted.is_empty() {
-        tell_deleted(pass.cluster, &deleted, pass.context).await;
+        tell_deleted(reconciler.cluster, &deleted, reconciler.context).await;
     }
     failed
 }

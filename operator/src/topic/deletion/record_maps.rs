@@ -29,7 +29,7 @@ impl RecordMaps<'_> {
         Ok(Record::read(&maps))
     }
 
-    /// Writes the ConfigMaps that differ. The first one comes last, because it says whether the others count.
+    /// Writes the ConfigMaps that differ. The first one comes last, because it refers to the others.
     pub async fn save(&self, before: &Record, record: &Record) -> Result<(), WriteError> {
         if before == record {
             return Ok(());

@@ -196,7 +196,9 @@ fn growth(topic: &Topic, image: &MetadataImage, default_partitions: i64) -> Tena
     let wanted = topic.partitions.map(i64::from);
     let (topics, partitions) = match image.topics.by_name(topic.topic_name()) {
         None => (1, wanted.unwrap_or(default_partitions)),
-        Some(it) => (0, wanted.unwrap_or(0) - i64::try_from(it.partitions.len()).unwrap_or_default()),
+        Some(existing) => {
+            (0, wanted.unwrap_or(0) - i64::try_from(existing.partitions.len()).unwrap_or_default())
+        }
     };
     TenantUsage { topics, partitions: partitions.max(0), users: 0 }
 }

@@ -135,8 +135,8 @@ impl Memory {
 
     /// When each user's certificate expires, for the metric.
     pub fn expiries(&self) -> Expiries {
-        let expiry = |(name, known): (&String, &Known)| {
-            let at: jiff::Timestamp = known.status.certificate_not_after.as_ref()?.parse().ok()?;
+        let expiry = |(name, cached): (&String, &Known)| {
+            let at: jiff::Timestamp = cached.status.certificate_not_after.as_ref()?.parse().ok()?;
             Some((("user", name.clone()), at.as_second()))
         };
         self.users.0.iter().filter_map(expiry).collect()
@@ -183,15 +183,15 @@ impl KnownUsers {
     /// Refreshes the entries of `users`, and returns all entries.
     fn of(&mut self, users: &[Arc<KafkaUser>]) -> HashMap<String, &mut Known> {
         for user in users {
-            let known = self.0.entry(user.qualified_name()).or_insert_with(|| Known::of(user));
-            if known.uid != user.metadata.uid {
-                *known = Known::of(user);
+            let cached = self.0.entry(user.qualified_name()).or_insert_with(|| Known::of(user));
+            if cached.uid != user.metadata.uid {
+                *cached = Known::of(user);
             }
-            known.observe_finalizer(user);
-            known.recover_status(user);
+            cached.observe_finalizer(user);
+            cached.recover_status(user);
         }
 
-        self.0.iter_mut().map(|(name, known)| (name.clone(), known)).collect()
+        self.0.iter_mut().map(|(name, cached)| (name.clone(), cached)).collect()
     }
 }
 
@@ -201,54 +201,54 @@ impl KnownUsers {
 /// Fails if a request to Kafka or the API server fails. Earlier changes are not rolled back.
 pub async fn pass(
     input: &Input,
-    memory: &mut Memory,
+    cache: &mut Memory,
     context: &Context,
 ) -> Result<Option<Duration>, PassError> {
-    memory.users.0.values_mut().for_each(|entry| entry.is_reported = false);
+    cache.users.0.values_mut().for_each(|entry| entry.is_reported = false);
 
     // A failure in these steps blocks only its own users.
-    let recorded = memory.record_removed(input, context).await;
-    let users = input.users.iter().filter(|user| !memory.removed.contains(&user.qualified_name()));
+    let recorded = cache.record_removed(input, context).await;
+    let users = input.users.iter().filter(|user| !cache.removed.contains(&user.qualified_name()));
     let input = &input.with_users(users.cloned().collect());
-    memory.users.keep_only(&input.users);
+    cache.users.keep_only(&input.users);
 
-    let known = memory.users.of(&input.users);
-    let (users, admitted) = memory.tenants.admit(input, known, &mut memory.clients_ca, context).await;
+    let cached = cache.users.of(&input.users);
+    let (users, admitted) = cache.tenants.admit(input, cached, &mut cache.clients_ca, context).await;
     let input = &input.with_users(users);
 
-    let restored = finalizer::restore_finalizers(&input.users, memory.users.of(&input.users), context).await;
-    let revoked = memory.revoke(input, context).await;
-    let requeue_after = reconcile_users(input, memory, context).await?;
+    let restored = finalizer::restore_finalizers(&input.users, cache.users.of(&input.users), context).await;
+    let revoked = cache.revoke(input, context).await;
+    let requeue_after = reconcile_users(input, cache, context).await?;
 
     recorded.and(admitted).and(restored)?;
-    let remaining = (!memory.removed.is_empty()).then_some(CHANGING);
+    let remaining = (!cache.removed.is_empty()).then_some(CHANGING);
     Ok(requeue_after.into_iter().chain(revoked?).chain(remaining).min())
 }
 
 async fn reconcile_users(
     input: &Input,
-    memory: &mut Memory,
+    cache: &mut Memory,
     context: &Context,
 ) -> Result<Option<Duration>, PassError> {
     let Some(cluster) = input.live_cluster() else {
-        memory.tombstones = None;
-        let mut known = memory.users.of(&input.users);
-        finalizer::without_cluster(input, &mut known, context).await?;
-        return tell_all(input, &input.key.not_found_for_member(), |_| true, known, context)
+        cache.tombstones = None;
+        let mut cached = cache.users.of(&input.users);
+        finalizer::without_cluster(input, &mut cached, context).await?;
+        return tell_all(input, &input.key.not_found_for_member(), |_| true, cached, context)
             .await
             .map(|()| None);
     };
 
     // A restore brings tombstones back, possibly before any reconciliation noticed that the cluster was gone.
-    if std::mem::replace(&mut memory.cluster_uid, cluster.uid()) != cluster.uid() {
-        memory.tombstones = None;
+    if std::mem::replace(&mut cache.cluster_uid, cluster.uid()) != cluster.uid() {
+        cache.tombstones = None;
     }
 
     let image = context.metadata.image(&input.key);
     let has_owners =
         image.as_ref().is_some_and(|image| !OwnerRecords::read(OwnedKind::User, image).is_empty());
-    let has_no_users = input.users.is_empty() && !memory.tenants.has_work() && !has_owners;
-    if has_no_users && memory.tombstones(&input.key, context).await?.is_empty() {
+    let has_no_users = input.users.is_empty() && !cache.tenants.has_work() && !has_owners;
+    if has_no_users && cache.tombstones(&input.key, context).await?.is_empty() {
         return Ok(None);
     }
 
@@ -258,21 +258,19 @@ async fn reconcile_users(
     if is_paused || is_restoring || !(is_ready(cluster) || is_in_use) {
         let problem = if is_paused { "is hibernated" } else { "is not ready yet" };
         let outcome = input.key.not_ready(problem);
-        status::tell_deleted(input, &outcome, memory.users.of(&input.users), context).await?;
-        return tell_all(input, &outcome, is_new, memory.users.of(&input.users), context)
-            .await
-            .map(|()| None);
+        status::tell_deleted(input, &outcome, cache.users.of(&input.users), context).await?;
+        return tell_all(input, &outcome, is_new, cache.users.of(&input.users), context).await.map(|()| None);
     }
 
     let admin = context.kafka.any_broker(&input.key);
-    let client_listeners = client_listeners::read(cluster, &mut memory.trust, context).await?;
-    let signer = signer(input, &mut memory.clients_ca, context).await?;
-    let revoked = certificates::revocation::read(memory.clients_ca.as_ref());
+    let client_listeners = client_listeners::read(cluster, &mut cache.trust, context).await?;
+    let signer = signer(input, &mut cache.clients_ca, context).await?;
+    let revoked = certificates::revocation::read(cache.clients_ca.as_ref());
     let image = image.ok_or(PassError::Unknown)?;
 
-    let pass = Pass { input, admin, client_listeners, signer, revoked, image, context };
-    let changing = pass.client_listeners.is_changing.then_some(CHANGING);
-    Ok(pass.reconcile(memory).await?.into_iter().chain(changing).min())
+    let reconciler = Pass { input, admin, client_listeners, signer, revoked, image, context };
+    let changing = reconciler.client_listeners.is_changing.then_some(CHANGING);
+    Ok(reconciler.reconcile(cache).await?.into_iter().chain(changing).min())
 }
 
 async fn signer(
@@ -295,8 +293,8 @@ fn is_ready(cluster: &KafkaCluster) -> bool {
 }
 
 /// Ready users keep their status. A broker restart is reported on the cluster, not on every user.
-fn is_new(known: &Known) -> bool {
-    !conditions::is_ready(&known.status.conditions)
+fn is_new(cached: &Known) -> bool {
+    !conditions::is_ready(&cached.status.conditions)
 }
 
 /// A reconciliation of the users of an existing cluster.
@@ -322,9 +320,9 @@ impl Pass<'_> {
     ///
     /// # Errors
     /// See `reconcile_cluster`.
-    pub async fn reconcile(&self, memory: &mut Memory) -> Result<Option<Duration>, PassError> {
+    pub async fn reconcile(&self, cache: &mut Memory) -> Result<Option<Duration>, PassError> {
         let present = Present::new(&self.image);
-        let tombstones = memory.tombstones(&self.input.key, self.context).await?;
+        let tombstones = cache.tombstones(&self.input.key, self.context).await?;
         let count = tombstones.len();
         tombstone::revoke(self, tombstones, &present).await?;
         if tombstones.len() < count {
@@ -333,45 +331,45 @@ impl Pass<'_> {
         }
 
         let mut unrevoked: BTreeSet<_> = tombstones.iter().map(|user| user.username()).collect();
-        let revoked = memory.tenants.revoke(self, &present).await;
+        let revoked = cache.tenants.revoke(self, &present).await;
         if matches!(revoked, Ok(true)) {
             return Ok(Some(Duration::ZERO));
         }
-        unrevoked.extend(memory.tenants.unrevoked().cloned());
+        unrevoked.extend(cache.tenants.unrevoked().cloned());
 
-        let mut known = memory.users.of(&self.input.users);
+        let mut cached = cache.users.of(&self.input.users);
         let is_terminating = |user: &&Arc<KafkaUser>| user.metadata.deletion_timestamp.is_some();
         let (terminating, live): (Vec<_>, Vec<_>) = self.input.users.iter().partition(is_terminating);
         if !terminating.is_empty()
             && finalizer::go_with_others(&self.input.key.namespace, self.context).await?
         {
-            finalizer::let_go(&self.input.users, &mut known, self.context).await?;
+            finalizer::let_go(&self.input.users, &mut cached, self.context).await?;
             return Ok(None);
         }
 
-        let claims = self.record_owners(live, &mut memory.tenants, &present).await?;
-        self.spare_owners(&terminating, &claims.owners, &mut known);
-        let (mut works, has_more) = self.works(&terminating, &claims.owners, &mut known, &present);
+        let claims = self.record_owners(live, &mut cache.tenants, &present).await?;
+        self.spare_owners(&terminating, &claims.owners, &mut cached);
+        let (mut tasks, has_more) = self.works(&terminating, &claims.owners, &mut cached, &present);
         let waits =
             |task: &Work<'_>| unrevoked.contains(&task.username) || revocation::is_due(task.user, task.known);
-        works.retain(|task| task.action != UserAction::Settle || !waits(task));
+        tasks.retain(|task| task.action != UserAction::Settle || !waits(task));
 
-        look::carry_out(self, &mut works).await;
-        revocation::record_replaced(self, &mut works).await;
-        memory.tenants.enroll(self, &mut works).await;
-        status::announce(self, &mut works).await;
+        look::carry_out(self, &mut tasks).await;
+        revocation::record_replaced(self, &mut tasks).await;
+        cache.tenants.enroll(self, &mut tasks).await;
+        status::announce(self, &mut tasks).await;
 
-        changes::carry_out(&self.admin, &mut works, self.input.now).await;
-        confirm(self, &works).await;
-        look::hand_out(self, &mut works).await;
+        changes::carry_out(&self.admin, &mut tasks, self.input.now).await;
+        confirm(self, &tasks).await;
+        look::hand_out(self, &mut tasks).await;
 
-        finalizer::finish(self, &mut works).await;
-        outdated::finish(self, &mut works).await;
-        status::tell(self, &mut works).await;
-        status::tell_conflicts(self, &claims.rejected, known).await?;
+        finalizer::finish(self, &mut tasks).await;
+        outdated::finish(self, &mut tasks).await;
+        status::tell(self, &mut tasks).await;
+        status::tell_conflicts(self, &claims.rejected, cached).await?;
 
-        let requeue_after = again(&works, has_more, self.input.now);
-        works.into_iter().find_map(|task| task.failure).or(revoked.err()).map_or(Ok(requeue_after), Err)
+        let requeue_after = again(&tasks, has_more, self.input.now);
+        tasks.into_iter().find_map(|task| task.failure).or(revoked.err()).map_or(Ok(requeue_after), Err)
     }
 
     /// Decides which resource owns each user, and records contested names before anything is changed.
@@ -402,7 +400,7 @@ impl Pass<'_> {
         &self,
         terminating: &[&Arc<KafkaUser>],
         owners: &[&Arc<KafkaUser>],
-        known: &mut HashMap<String, &mut Known>,
+        cached: &mut HashMap<String, &mut Known>,
     ) {
         let records = OwnerRecords::read(OwnedKind::User, &self.image);
         for user in terminating {
@@ -410,10 +408,10 @@ impl Pass<'_> {
             let Some(owner) = owners.iter().find(|owner| owner.qualified_name() == recorded) else {
                 continue;
             };
-            let Some(known) = known.get_mut(&user.qualified_name()) else { continue };
+            let Some(cached) = cached.get_mut(&user.qualified_name()) else { continue };
 
             let needed = Wanted::of(owner).made();
-            let managed = &mut known.status.made;
+            let managed = &mut cached.status.made;
             managed.acls.retain(|acl| !needed.acls.contains(acl));
             managed.quotas.retain(|quota| !needed.quotas.contains(quota));
             if !needed.passwords.is_empty() {
@@ -428,32 +426,32 @@ impl Pass<'_> {
         &self,
         terminating: &[&'a Arc<KafkaUser>],
         owners: &[&'a Arc<KafkaUser>],
-        known: &mut HashMap<String, &'a mut Known>,
+        cached: &mut HashMap<String, &'a mut Known>,
         present: &Present<'_>,
     ) -> (Vec<Work<'a>>, bool) {
         let now = self.input.now;
         let all = terminating.iter().chain(owners).copied();
-        let mut works: Vec<_> = all
+        let mut tasks: Vec<_> = all
             .filter_map(|user| {
                 Some(Work::new(
                     user,
-                    known.remove(&user.qualified_name())?,
+                    cached.remove(&user.qualified_name())?,
                     present,
                     &self.client_listeners,
                     now,
                 ))
             })
             .collect();
-        look::skip_unchanged(self, &mut works);
+        look::skip_unchanged(self, &mut tasks);
 
-        let being_removed: BTreeSet<_> = works
+        let being_removed: BTreeSet<_> = tasks
             .iter()
             .filter(|task| task.action != UserAction::Settle)
             .map(|task| task.username.clone())
             .collect();
         let mut due = 0;
         let mut has_more = false;
-        works.retain(|task| {
+        tasks.retain(|task| {
             // A resource that takes over a username waits until the previous owner is cleaned up.
             let waits = task.action == UserAction::Settle && being_removed.contains(&task.username);
             let is_due =
@@ -463,20 +461,20 @@ impl Pass<'_> {
             has_more |= !is_selected;
             is_selected
         });
-        (works, has_more)
+        (tasks, has_more)
     }
 }
 
 /// The delay until the next reconciliation. It is zero if work was deferred.
-fn again(works: &[Work<'_>], has_more: bool, now: Duration) -> Option<Duration> {
-    if has_more || works.iter().any(|task| task.action == UserAction::Rename) {
+fn again(tasks: &[Work<'_>], has_more: bool, now: Duration) -> Option<Duration> {
+    if has_more || tasks.iter().any(|task| task.action == UserAction::Rename) {
         return Some(Duration::ZERO);
     }
 
-    let has_problems = works.iter().any(|task| task.problem.is_some() || task.flaw.is_some());
+    let has_problems = tasks.iter().any(|task| task.problem.is_some() || task.flaw.is_some());
     // Ignore zero delays. A Secret that was just checked only appears due because its new password is not in
     // the metadata yet.
-    let checks = works.iter().filter_map(|task| task.next_look(now)).filter(|delay| !delay.is_zero());
+    let checks = tasks.iter().filter_map(|task| task.next_look(now)).filter(|delay| !delay.is_zero());
     checks.chain(has_problems.then_some(REFUSED_FOR)).min()
 }
 
@@ -488,7 +486,7 @@ pub async fn report_failure(
     input: &Input,
     error: &PassError,
     failing_for: Duration,
-    memory: &mut Memory,
+    cache: &mut Memory,
     context: &Context,
 ) -> Result<(), PassError> {
     let name = &input.key.name;
@@ -516,9 +514,9 @@ pub async fn report_failure(
     };
 
     // Overwriting a user's own outcome would flip its status in every reconciliation, and trigger the next.
-    let is_waiting = |known: &Known| is_new(known) && !known.is_reported;
+    let is_waiting = |cached: &Known| is_new(cached) && !cached.is_reported;
     match outcome {
-        Some(outcome) => tell_all(input, &outcome, is_waiting, memory.users.of(&input.users), context).await,
+        Some(outcome) => tell_all(input, &outcome, is_waiting, cache.users.of(&input.users), context).await,
         None => Ok(()),
     }
 }

@@ -95,7 +95,7 @@ impl TenantUsers {
     pub async fn admit(
         &mut self,
         input: &Input,
-        mut known: HashMap<String, &mut Known>,
+        mut cached: HashMap<String, &mut Known>,
         clients_ca: &mut Option<Secret>,
         context: &Context,
     ) -> (Vec<Arc<KafkaUser>>, Result<(), PassError>) {
@@ -116,30 +116,30 @@ impl TenantUsers {
         let mut result = Ok(());
         for user in tenants {
             let name = user.qualified_name();
-            let Some(known) = known.remove(&name) else { continue };
-            known.has_recorded_certificate = self
+            let Some(cached) = cached.remove(&name) else { continue };
+            cached.has_recorded_certificate = self
                 .record
                 .as_ref()
                 .is_some_and(|record| record.users.has_certificate(&revocation::subject(&user)));
             let done = match verdicts.as_ref().map(|verdicts| verdicts.get(&name)) {
                 _ if user.metadata.deletion_timestamp.is_some() => {
-                    self.release(&user, known, input, verdicts.as_ref().err(), context).await
+                    self.release(&user, cached, input, verdicts.as_ref().err(), context).await
                 }
                 Ok(Some(UserVerdict::Admitted)) => {
-                    known.restriction = None;
+                    cached.restriction = None;
                     admitted.push(user);
                     continue;
                 }
                 Ok(Some(UserVerdict::Restricted(restriction))) => {
-                    known.restriction = Some(restriction.clone());
+                    cached.restriction = Some(restriction.clone());
                     admitted.push(user);
                     continue;
                 }
                 Ok(Some(UserVerdict::Rejected(why))) => {
-                    status::reject(&user, known, why, &events, context).await
+                    status::reject(&user, cached, why, &events, context).await
                 }
                 Ok(Some(UserVerdict::Undecided(why))) | Err(why) => {
-                    status::report_waiting(&user, known, why, &events, context).await
+                    status::report_waiting(&user, cached, why, &events, context).await
                 }
                 Ok(_) => Ok(()),
             };
@@ -270,12 +270,12 @@ impl TenantUsers {
     async fn release(
         &mut self,
         user: &KafkaUser,
-        known: &mut Known,
+        cached: &mut Known,
         input: &Input,
         waiting: Option<&Outcome>,
         context: &Context,
     ) -> Result<(), PassError> {
-        if !known.is_held {
+        if !cached.is_held {
             return Ok(());
         }
         let name = user.qualified_name();
@@ -292,7 +292,7 @@ impl TenantUsers {
             self.update(&input.key, mark, context).await?;
         }
         if finalizer::go_with_others(&user.namespace().unwrap_or_default(), context).await? {
-            return finalizer::release(user, known, context).await;
+            return finalizer::release(user, cached, context).await;
         }
 
         let is_unrecorded = self
@@ -300,44 +300,44 @@ impl TenantUsers {
             .as_ref()
             .is_some_and(|record| record.users.0.values().all(|entry| entry.resource != name));
         if is_unrecorded || input.live_cluster().is_none() {
-            if self.may_keep_access(&name, known) && !Bug::RestoredUserForgotten.is_injected() {
-                recovery::note_deleted(user, &known.status, &input.key, context).await?;
+            if self.may_keep_access(&name, cached) && !Bug::RestoredUserForgotten.is_injected() {
+                recovery::note_deleted(user, &cached.status, &input.key, context).await?;
             }
             finalizer::delete_secret(user, context).await?;
-            return finalizer::release(user, known, context).await;
+            return finalizer::release(user, cached, context).await;
         }
 
         let Some(waiting) = waiting else { return Ok(()) };
         let alone = input.with_users(vec![Arc::new(user.clone())]);
-        status::tell_deleted(&alone, waiting, [(name, known)].into(), context).await
+        status::tell_deleted(&alone, waiting, [(name, cached)].into(), context).await
     }
 
     /// Whether a deleted resource's user may have access although the record cannot revoke it.
-    fn may_keep_access(&self, resource: &str, known: &Known) -> bool {
-        has_credentials(&known.status)
+    fn may_keep_access(&self, resource: &str, cached: &Known) -> bool {
+        has_credentials(&cached.status)
             && self.plan.as_ref().is_none_or(|plan| plan.unrecorded.contains(resource))
     }
 
     /// Records the users that are about to get access or a certificate. If that fails, they get nothing.
-    pub async fn enroll(&mut self, pass: &Pass<'_>, works: &mut [Work<'_>]) {
-        let cluster = pass.input.cluster.as_ref().and_then(ResourceExt::uid).unwrap_or_default();
+    pub async fn enroll(&mut self, reconciler: &Pass<'_>, tasks: &mut [Work<'_>]) {
+        let cluster = reconciler.input.cluster.as_ref().and_then(ResourceExt::uid).unwrap_or_default();
         let mut changed = BTreeMap::new();
         let mut lost = Vec::new();
-        for work in works.iter().filter(|task| task.user.is_of_tenant() && task.action == UserAction::Settle)
+        for task in tasks.iter().filter(|task| task.user.is_of_tenant() && task.action == UserAction::Settle)
         {
-            let old = self.record.as_ref().and_then(|record| record.users.0.get(&work.username));
+            let old = self.record.as_ref().and_then(|record| record.users.0.get(&task.username));
             if old.is_none_or(|entry| entry.cluster != cluster) {
-                lost.extend(revocation::lost_entry(pass, work));
+                lost.extend(revocation::lost_entry(reconciler, task));
             }
             let new = RecordedUser {
-                resource: work.user.qualified_name(),
-                uid: work.user.uid().unwrap_or_default(),
+                resource: task.user.qualified_name(),
+                uid: task.user.uid().unwrap_or_default(),
                 cluster: cluster.clone(),
                 deleted: false,
                 deleted_at: None,
-                expires: old.and_then(|entry| entry.expires).max(work.not_after.map(|time| time.as_second())),
+                expires: old.and_then(|entry| entry.expires).max(task.not_after.map(|time| time.as_second())),
             };
-            changed.extend((old != Some(&new)).then(|| (work.username.clone(), new)));
+            changed.extend((old != Some(&new)).then(|| (task.username.clone(), new)));
         }
         if changed.is_empty() {
             return;
@@ -349,13 +349,13 @@ impl TenantUsers {
                 record.users.0.insert(name.clone(), RecordedUser { expires, ..new.clone() });
             }
         };
-        let mut recorded = revocation::restore_entries(pass, lost).await;
+        let mut recorded = revocation::restore_entries(reconciler, lost).await;
         if recorded.is_ok() {
-            recorded = self.update(&pass.input.key, add, pass.context).await;
+            recorded = self.update(&reconciler.input.key, add, reconciler.context).await;
         }
         if let Err(error) = recorded {
-            for work in works.iter_mut().filter(|task| changed.contains_key(&task.username)) {
-                work.failed(PassError::TenantRecord(error.to_string()));
+            for task in tasks.iter_mut().filter(|task| changed.contains_key(&task.username)) {
+                task.failed(PassError::TenantRecord(error.to_string()));
             }
         }
     }
@@ -364,13 +364,13 @@ impl TenantUsers {
     ///
     /// # Errors
     /// Kafka or the API server does not respond.
-    pub async fn revoke(&mut self, pass: &Pass<'_>, present: &Present<'_>) -> Result<bool, PassError> {
-        let key = &pass.input.key;
-        let context = pass.context;
+    pub async fn revoke(&mut self, reconciler: &Pass<'_>, present: &Present<'_>) -> Result<bool, PassError> {
+        let key = &reconciler.input.key;
+        let context = reconciler.context;
         let Some((plan, record)) = self.plan.as_ref().zip(self.record.as_ref()) else { return Ok(false) };
         // A team can keep its user from being reconciled, so this does not wait for that.
-        delete_forbidden(pass, &plan.forbidden).await?;
-        withdrawals::delete_notes(&self.obsolete_notes, &pass.admin).await?;
+        delete_forbidden(reconciler, &plan.forbidden).await?;
+        withdrawals::delete_notes(&self.obsolete_notes, &reconciler.admin).await?;
 
         // Grants and resources also disappear with the cluster's namespace or the CRD.
         if (plan.stale.is_empty() && record.grants.withdrawn.is_empty())
@@ -381,12 +381,12 @@ impl TenantUsers {
             return Ok(false);
         }
 
-        withdrawals::note(&record.grants.withdrawn, &pass.image, &pass.admin).await?;
+        withdrawals::note(&record.grants.withdrawn, &reconciler.image, &reconciler.admin).await?;
         if !plan.stale.is_empty() {
             let batch = plan.stale.iter().take(BATCH).cloned().collect();
-            return self.revoke_users(batch, pass, present).await;
+            return self.revoke_users(batch, reconciler, present).await;
         }
-        if !tokens::expire(pass, &plan.token_owners).await?.is_empty() {
+        if !tokens::expire(reconciler, &plan.token_owners).await?.is_empty() {
             return Ok(false);
         }
 
@@ -401,29 +401,29 @@ impl TenantUsers {
     async fn revoke_users(
         &mut self,
         batch: Vec<String>,
-        pass: &Pass<'_>,
+        reconciler: &Pass<'_>,
         present: &Present<'_>,
     ) -> Result<bool, PassError> {
-        let key = &pass.input.key;
-        let record = &self.record(key, pass.context).await?.users;
+        let key = &reconciler.input.key;
+        let record = &self.record(key, reconciler.context).await?.users;
         // Nothing would show these subjects once their ACLs are gone, and their expiry is unknown.
         let subjects: Vec<_> = batch
             .iter()
             .filter(|name| !record.0.contains_key(*name) && could_be_issued(name))
             .map(|name| (name.clone(), i64::MAX))
             .collect();
-        revocation::revoke_subjects(pass, subjects).await?;
+        revocation::revoke_subjects(reconciler, subjects).await?;
 
         let users: Vec<_> = batch.iter().map(|name| stand_in(key, name, record, present)).collect();
-        let (revoked, failure) = tombstone::remove_from_kafka(pass, &users, present).await;
+        let (revoked, failure) = tombstone::remove_from_kafka(reconciler, &users, present).await;
         let mut names: BTreeSet<_> = revoked.into_iter().map(KafkaUser::username).collect();
         let certificates: Vec<_> =
             names.iter().filter_map(|name| Some((name.clone(), record.0.get(name)?.expires?))).collect();
-        revocation::revoke_subjects(pass, certificates).await?;
+        revocation::revoke_subjects(reconciler, certificates).await?;
 
-        let unfinished = tokens::expire(pass, &names).await?;
+        let unfinished = tokens::expire(reconciler, &names).await?;
         names.retain(|name| !unfinished.contains(name));
-        self.update(key, |record| record.users.0.retain(|name, _| !names.contains(name)), pass.context)
+        self.update(key, |record| record.users.0.retain(|name, _| !names.contains(name)), reconciler.context)
             .await?;
         for name in &names {
             tracing::info!(user = name, cluster = key.name, "revoked the access of a tenant's user");
@@ -477,14 +477,14 @@ fn stand_in(
     Arc::new(tombstone::deleted_user(&key.name, name, held.made()))
 }
 
-async fn delete_forbidden(pass: &Pass<'_>, forbidden: &[ForbiddenAcls]) -> Result<(), PassError> {
+async fn delete_forbidden(reconciler: &Pass<'_>, forbidden: &[ForbiddenAcls]) -> Result<(), PassError> {
     let principals: Vec<_> = forbidden.iter().map(|user| principal(&user.username)).collect();
     let mut acls = Vec::new();
     for (user, principal) in forbidden.iter().zip(&principals) {
         acls.extend(user.entries.iter().map(|entry| (principal.as_str(), entry)));
     }
     for batch in acls.chunks(BATCH) {
-        pass.admin.delete_acls(batch).await?.into_iter().try_for_each(|result| result)?;
+        reconciler.admin.delete_acls(batch).await?.into_iter().try_for_each(|result| result)?;
     }
 
     for (index, user) in forbidden.iter().enumerate() {
@@ -494,9 +494,9 @@ async fn delete_forbidden(pass: &Pass<'_>, forbidden: &[ForbiddenAcls]) -> Resul
             user.username,
             Vec::from_iter(user.entries.iter().map(acl::text)).join("; ")
         );
-        tracing::info!(cluster = pass.input.key.name, "{note}");
+        tracing::info!(cluster = reconciler.input.key.name, "{note}");
         if index < EVENTS {
-            report::event(pass.context, &user.resource, EventType::Warning, "AclRemoved", note).await;
+            report::event(reconciler.context, &user.resource, EventType::Warning, "AclRemoved", note).await;
         }
     }
     Ok(())

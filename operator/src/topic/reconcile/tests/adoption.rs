@@ -12,12 +12,12 @@ struct Existing {
 
 impl Existing {
     async fn new() -> Self {
-        let (scene, address) = Scene::new(0).await;
-        lock(&scene.world).topic(NAME, &[&[0]]);
-        let it = Self { scene, address };
-        it.set("cleanup.policy", Some("compact"));
-        it.set("retention.ms", Some("-1"));
-        it
+        let (fixture, address) = Scene::new(0).await;
+        lock(&fixture.world).topic(NAME, &[&[0]]);
+        let setup = Self { scene: fixture, address };
+        setup.set("cleanup.policy", Some("compact"));
+        setup.set("retention.ms", Some("-1"));
+        setup
     }
 
     fn set(&self, key: &str, value: Option<&str>) {
@@ -128,12 +128,12 @@ async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
     topic.set("retention.bytes", Some("-1"));
     topic.store(json!({}));
 
-    let scene = &topic.scene;
+    let fixture = &topic.scene;
     let input = topic.scene.input(0);
     let claims = plan::claimants(input.topics.iter().map(AsRef::as_ref));
     let cluster = input.cluster.as_ref().unwrap();
-    let context = &scene.context;
-    let admin = context.kafka.admin(&scene.key, &topic.address);
+    let context = &fixture.context;
+    let admin = context.kafka.admin(&fixture.key, &topic.address);
     let reconciler = Pass { input: &input, cluster, claims: &claims, admin, context };
 
     reconciler.reconcile(stale, &mut Memory::default(), &mut Done::default()).await.unwrap();

@@ -19,16 +19,16 @@ struct Managed {
 
 impl Managed {
     async fn new(count: usize) -> Self {
-        let mut it = Self::unreconciled(count).await;
-        it.settle().await;
-        it
+        let mut setup = Self::unreconciled(count).await;
+        setup.settle().await;
+        setup
     }
 
     async fn unreconciled(count: usize) -> Self {
-        let (scene, address) = Scene::new(0).await;
-        let it = Self { scene, address, memory: Memory::default(), now: 0 };
-        it.apply(0..count);
-        it
+        let (fixture, address) = Scene::new(0).await;
+        let setup = Self { scene: fixture, address, memory: Memory::default(), now: 0 };
+        setup.apply(0..count);
+        setup
     }
 
     fn apply(&self, range: std::ops::Range<usize>) {

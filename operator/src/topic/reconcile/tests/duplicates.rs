@@ -30,18 +30,18 @@ fn duplicate() -> Value {
 
 impl Contested {
     async fn unmanaged() -> Self {
-        let (scene, address) = Scene::new(0).await;
-        lock(&scene.world).topic(TOPIC, &[&[0]]);
-        lock(&scene.world).set(ConfigResource::topic(TOPIC.into()), "retention.ms", Some("-1"));
-        Self { scene, address, memory: Memory::default(), now: 0 }
+        let (fixture, address) = Scene::new(0).await;
+        lock(&fixture.world).topic(TOPIC, &[&[0]]);
+        lock(&fixture.world).set(ConfigResource::topic(TOPIC.into()), "retention.ms", Some("-1"));
+        Self { scene: fixture, address, memory: Memory::default(), now: 0 }
     }
 
     async fn with_rejected_duplicate() -> Self {
-        let mut it = Self::unmanaged().await;
-        it.apply(&[owner()]).await;
-        it.apply(&[duplicate()]).await;
-        assert_eq!(it.reason("clicks"), "Conflict");
-        it
+        let mut setup = Self::unmanaged().await;
+        setup.apply(&[owner()]).await;
+        setup.apply(&[duplicate()]).await;
+        assert_eq!(setup.reason("clicks"), "Conflict");
+        setup
     }
 
     async fn apply(&mut self, objects: &[Value]) {

@@ -79,7 +79,7 @@ impl Scene {
         let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let mut key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
         let signer = take(None, &DesiredCa::default(), ("Clients", "demo"), clock::now(), &mut key);
-        let scene = Arc::new(Self {
+        let fixture = Arc::new(Self {
             signer: signer.unwrap(),
             context: context(Client::new(service, "shop")),
             objects: Mutex::default(),
@@ -91,7 +91,7 @@ impl Scene {
             credentials: Mutex::default(),
         });
 
-        let server = Arc::clone(&scene);
+        let server = Arc::clone(&fixture);
         tokio::spawn(async move {
             while let Some((request, respond)) = handle.next_request().await {
                 let (parts, body) = request.into_parts();
@@ -103,7 +103,7 @@ impl Scene {
             }
         });
 
-        let broker = Arc::clone(&scene);
+        let broker = Arc::clone(&fixture);
         let reply = move |key, version, id, body| Some(broker.kafka(key, version, id, body));
         let (address, _) = serving(1, Arc::new(reply)).await;
 
@@ -115,8 +115,8 @@ impl Scene {
             ..Default::default()
         };
         let broker = RegisterBrokerRecord { end_points: vec![endpoint], fenced: false, ..Default::default() };
-        scene.commit(broker);
-        (scene, address)
+        fixture.commit(broker);
+        (fixture, address)
     }
 
     fn commit(&self, record: impl Into<MetadataRecord>) {
@@ -388,7 +388,7 @@ impl Scene {
         conditions.iter().find(|condition| condition.type_ == "Ready").unwrap().reason.clone()
     }
 
-    async fn pass(&self, address: &str, memory: &mut Memory, at: u64) -> Option<Duration> {
+    async fn pass(&self, address: &str, cache: &mut Memory, at: u64) -> Option<Duration> {
         let names: Vec<_> =
             lock(&self.objects).keys().filter(|key| key.0 == "kafkausers").map(|key| key.1.clone()).collect();
         let users = names.iter().map(|name| Arc::new(self.user(name))).collect();
@@ -402,8 +402,8 @@ impl Scene {
             is_inside: true,
         };
 
-        let remaining = memory.revoke(&input, &self.context).await.unwrap_or(Some(REFUSED_FOR));
-        let pass = Pass {
+        let remaining = cache.revoke(&input, &self.context).await.unwrap_or(Some(REFUSED_FOR));
+        let reconciler = Pass {
             input: &input,
             admin: self.context.kafka.admin(&key_of_demo(), address),
             signer: Some(self.signer.clone()),
@@ -416,7 +416,7 @@ impl Scene {
             image: Arc::new(lock(&self.image).clone()),
             context: &self.context,
         };
-        pass.reconcile(memory).await.unwrap().into_iter().chain(remaining).min()
+        reconciler.reconcile(cache).await.unwrap().into_iter().chain(remaining).min()
     }
 }
 
@@ -442,11 +442,11 @@ fn reader(operations: &Value) -> Value {
 
 #[tokio::test]
 async fn creates_the_user_before_its_secret_and_then_writes_nothing() {
-    let (scene, address) = Scene::new().await;
-    let mut memory = Memory::default();
-    scene.apply("ada", &reader(&json!(["Read", "Describe"])));
+    let (fixture, address) = Scene::new().await;
+    let mut cache = Memory::default();
+    fixture.apply("ada", &reader(&json!(["Read", "Describe"])));
 
-    scene.pass(&address, &mut memory, 0).await;
+    fixture.pass(&address, &mut cache, 0).await;
     let expected = [
         "PATCH kafkausers ada",
         "PATCH kafkausers ada status",
@@ -456,28 +456,28 @@ async fn creates_the_user_before_its_secret_and_then_writes_nothing() {
         "PATCH secrets ada",
         "PATCH kafkausers ada status",
     ];
-    assert_eq!(scene.done()[..7], expected);
-    assert!(scene.lets_in("ada"));
-    let status = scene.user("ada").status.unwrap();
+    assert_eq!(fixture.done()[..7], expected);
+    assert!(fixture.lets_in("ada"));
+    let status = fixture.user("ada").status.unwrap();
     assert_eq!((status.username.as_deref(), status.secret.as_deref()), (Some("ada"), Some("ada")));
     assert_eq!(
-        (status.made.acls.len(), status.made.quotas.len(), scene.reason("ada")),
+        (status.made.acls.len(), status.made.quotas.len(), fixture.reason("ada")),
         (2, 1, "Ready".to_owned())
     );
 
     for at in [1, 2, 100, 200] {
-        scene.pass(&address, &mut memory, at).await;
+        fixture.pass(&address, &mut cache, at).await;
     }
-    scene.pass(&address, &mut Memory::default(), 300).await;
-    assert_eq!(scene.done(), Vec::<String>::new(), "no writes, even after an operator restart");
+    fixture.pass(&address, &mut Memory::default(), 300).await;
+    assert_eq!(fixture.done(), Vec::<String>::new(), "no writes, even after an operator restart");
 }
 
 #[tokio::test]
 async fn applies_acl_changes_and_keeps_unmanaged_acls() {
-    let (scene, address) = Scene::new().await;
-    let mut memory = Memory::default();
-    scene.apply("ada", &reader(&json!(["Read", "Describe"])));
-    scene.pass(&address, &mut memory, 0).await;
+    let (fixture, address) = Scene::new().await;
+    let mut cache = Memory::default();
+    fixture.apply("ada", &reader(&json!(["Read", "Describe"])));
+    fixture.pass(&address, &mut cache, 0).await;
 
     let unmanaged = AccessControlEntryRecord {
         id: Uuid::from_bytes([9; 16]),
@@ -490,191 +490,203 @@ async fn applies_acl_changes_and_keeps_unmanaged_acls() {
         permission_type: 3,
         ..Default::default()
     };
-    scene.commit(unmanaged);
-    scene.apply("ada", &reader(&json!(["Read"])));
-    scene.done();
+    fixture.commit(unmanaged);
+    fixture.apply("ada", &reader(&json!(["Read"])));
+    fixture.done();
 
-    scene.pass(&address, &mut memory, 1).await;
-    assert!(scene.done().contains(&"delete 1 acls".to_owned()));
-    let status = scene.user("ada").status.unwrap();
+    fixture.pass(&address, &mut cache, 1).await;
+    assert!(fixture.done().contains(&"delete 1 acls".to_owned()));
+    let status = fixture.user("ada").status.unwrap();
     assert_eq!(status.made.acls, ["allow Read topic literal * orders"]);
     assert_eq!(status.other_acls, ["allow Write topic literal * by hand"]);
 
-    scene.delete("ada");
-    scene.pass(&address, &mut memory, 2).await;
-    let security = scene.security();
+    fixture.delete("ada");
+    fixture.pass(&address, &mut cache, 2).await;
+    let security = fixture.security();
     assert_eq!(security.acls.values().map(|acl| &*acl.resource_name).collect::<Vec<_>>(), ["by hand"]);
-    assert!(security.scram.is_empty() && security.quotas.is_empty() && scene.secret("ada").is_none());
-    assert!(scene.user("ada").finalizers().is_empty());
+    assert!(security.scram.is_empty() && security.quotas.is_empty() && fixture.secret("ada").is_none());
+    assert!(fixture.user("ada").finalizers().is_empty());
 }
 
 #[tokio::test]
 async fn the_secret_is_the_source_of_truth_for_the_password() {
-    let (scene, address) = Scene::new().await;
-    let mut memory = Memory::default();
-    scene.apply("ada", &reader(&json!(["Read"])));
-    scene.pass(&address, &mut memory, 0).await;
-    let first = scene.secret("ada").unwrap();
+    let (fixture, address) = Scene::new().await;
+    let mut cache = Memory::default();
+    fixture.apply("ada", &reader(&json!(["Read"])));
+    fixture.pass(&address, &mut cache, 0).await;
+    let first = fixture.secret("ada").unwrap();
 
     // Change the password manually, first in the Secret and then in Kafka.
     let mut chosen = first.clone();
     chosen.data.as_mut().unwrap().insert("password".to_owned(), k8s_openapi::ByteString(b"chosen".to_vec()));
     chosen.metadata.resource_version = Some("1000".to_owned());
-    lock(&scene.objects).insert(("secrets".to_owned(), "ada".to_owned()), json!(chosen));
-    scene.pass(&address, &mut memory, 100).await;
-    assert!(scene.lets_in("ada"));
-    let updated = scene.secret("ada").unwrap();
+    lock(&fixture.objects).insert(("secrets".to_owned(), "ada".to_owned()), json!(chosen));
+    fixture.pass(&address, &mut cache, 100).await;
+    assert!(fixture.lets_in("ada"));
+    let updated = fixture.secret("ada").unwrap();
     assert_eq!(text(&updated, "password"), Some("chosen"));
     assert!(text(&updated, "client.properties").unwrap().contains("chosen"));
 
-    scene.commit(UserScramCredentialRecord {
+    fixture.commit(UserScramCredentialRecord {
         name: "ada".into(),
         mechanism: 2,
         iterations: 4096,
         ..Default::default()
     });
-    scene.pass(&address, &mut memory, 101).await;
-    assert!(scene.lets_in("ada"), "the credential is restored immediately");
+    fixture.pass(&address, &mut cache, 101).await;
+    assert!(fixture.lets_in("ada"), "the credential is restored immediately");
 
     // Deleting the Secret loses the password, so a new one is generated.
-    lock(&scene.objects).remove(&("secrets".to_owned(), "ada".to_owned()));
-    scene.pass(&address, &mut memory, 200).await;
-    assert!(scene.lets_in("ada"));
-    assert_ne!(text(&scene.secret("ada").unwrap(), "password"), Some("chosen"));
+    lock(&fixture.objects).remove(&("secrets".to_owned(), "ada".to_owned()));
+    fixture.pass(&address, &mut cache, 200).await;
+    assert!(fixture.lets_in("ada"));
+    assert_ne!(text(&fixture.secret("ada").unwrap(), "password"), Some("chosen"));
 }
 
 #[tokio::test]
 async fn does_not_replace_an_unmanaged_password() {
-    let (scene, address) = Scene::new().await;
-    let mut memory = Memory::default();
+    let (fixture, address) = Scene::new().await;
+    let mut cache = Memory::default();
     let unmanaged = UserScramCredentialRecord {
         name: "ada".into(),
         mechanism: 2,
         iterations: 4096,
         ..Default::default()
     };
-    scene.commit(unmanaged.clone());
-    scene.apply("ada", &reader(&json!(["Read"])));
+    fixture.commit(unmanaged.clone());
+    fixture.apply("ada", &reader(&json!(["Read"])));
 
     for at in [0, 10, 100] {
-        scene.pass(&address, &mut memory, at).await;
-        assert_eq!(scene.reason("ada"), "PasswordExists");
-        assert_eq!(scene.security().scram[&(2, "ada".into())], unmanaged);
-        assert!(scene.secret("ada").is_none());
+        fixture.pass(&address, &mut cache, at).await;
+        assert_eq!(fixture.reason("ada"), "PasswordExists");
+        assert_eq!(fixture.security().scram[&(2, "ada".into())], unmanaged);
+        assert!(fixture.secret("ada").is_none());
     }
 
-    scene.commit(RemoveUserScramCredentialRecord { name: "ada".into(), mechanism: 2, ..Default::default() });
-    scene.pass(&address, &mut memory, 101).await;
-    assert!(scene.lets_in("ada"));
+    fixture.commit(RemoveUserScramCredentialRecord {
+        name: "ada".into(),
+        mechanism: 2,
+        ..Default::default()
+    });
+    fixture.pass(&address, &mut cache, 101).await;
+    assert!(fixture.lets_in("ada"));
 }
 
 #[tokio::test]
 async fn without_an_authorizer_the_password_is_set_and_acls_are_retried() {
-    let (scene, address) = Scene::new().await;
-    let mut memory = Memory::default();
-    *lock(&scene.has_authorizer) = false;
-    scene.apply("ada", &reader(&json!(["Read"])));
+    let (fixture, address) = Scene::new().await;
+    let mut cache = Memory::default();
+    *lock(&fixture.has_authorizer) = false;
+    fixture.apply("ada", &reader(&json!(["Read"])));
 
-    assert_eq!(scene.pass(&address, &mut memory, 0).await, Some(REFUSED_FOR));
-    assert!(scene.lets_in("ada"));
-    assert_eq!(scene.reason("ada"), "AuthorizationDisabled");
+    assert_eq!(fixture.pass(&address, &mut cache, 0).await, Some(REFUSED_FOR));
+    assert!(fixture.lets_in("ada"));
+    assert_eq!(fixture.reason("ada"), "AuthorizationDisabled");
 
-    scene.done();
-    scene.pass(&address, &mut memory, 1).await;
-    assert_eq!(scene.done(), Vec::<String>::new(), "the rejected request is in backoff");
+    fixture.done();
+    fixture.pass(&address, &mut cache, 1).await;
+    assert_eq!(fixture.done(), Vec::<String>::new(), "the rejected request is in backoff");
 
-    *lock(&scene.has_authorizer) = true;
-    scene.pass(&address, &mut memory, 9).await;
-    assert_eq!((scene.reason("ada"), scene.security().acls.len()), ("Ready".to_owned(), 1));
+    *lock(&fixture.has_authorizer) = true;
+    fixture.pass(&address, &mut cache, 9).await;
+    assert_eq!((fixture.reason("ada"), fixture.security().acls.len()), ("Ready".to_owned(), 1));
 }
 
 #[tokio::test]
 async fn switching_to_tls_renames_the_principal_and_removes_the_old_one() {
-    let (scene, address) = Scene::new().await;
-    let mut memory = Memory::default();
-    scene.apply("ada", &reader(&json!(["Read"])));
-    scene.pass(&address, &mut memory, 0).await;
+    let (fixture, address) = Scene::new().await;
+    let mut cache = Memory::default();
+    fixture.apply("ada", &reader(&json!(["Read"])));
+    fixture.pass(&address, &mut cache, 0).await;
 
     let mut external = reader(&json!(["Read"]));
     external["authentication"]["type"] = "tls-external".into();
-    scene.apply("ada", &external);
-    assert_eq!(scene.pass(&address, &mut memory, 1).await, Some(Duration::ZERO));
-    scene.pass(&address, &mut memory, 2).await;
+    fixture.apply("ada", &external);
+    assert_eq!(fixture.pass(&address, &mut cache, 1).await, Some(Duration::ZERO));
+    fixture.pass(&address, &mut cache, 2).await;
 
-    let security = scene.security();
+    let security = fixture.security();
     assert_eq!(security.acls.values().map(|acl| &*acl.principal).collect::<Vec<_>>(), ["User:CN=ada"]);
-    assert!(security.scram.is_empty() && scene.secret("ada").is_none());
-    assert_eq!(scene.user("ada").status.unwrap().username.as_deref(), Some("CN=ada"));
+    assert!(security.scram.is_empty() && fixture.secret("ada").is_none());
+    assert_eq!(fixture.user("ada").status.unwrap().username.as_deref(), Some("CN=ada"));
 }
 
 #[tokio::test]
 async fn issues_a_certificate_and_reports_its_expiry() {
-    let (scene, address) = Scene::new().await;
-    let mut memory = Memory::default();
-    scene.apply("ada", &json!({"authentication": {"type": "tls"}}));
-    scene.pass(&address, &mut memory, 0).await;
+    let (fixture, address) = Scene::new().await;
+    let mut cache = Memory::default();
+    fixture.apply("ada", &json!({"authentication": {"type": "tls"}}));
+    fixture.pass(&address, &mut cache, 0).await;
 
-    let keys: Vec<_> = scene.secret("ada").unwrap().data.unwrap().into_keys().collect();
+    let keys: Vec<_> = fixture.secret("ada").unwrap().data.unwrap().into_keys().collect();
     assert_eq!(keys, ["ca.crt", "user.crt", "user.key", "user.p12", "user.password"]);
-    let status = scene.user("ada").status.unwrap();
-    assert_eq!((status.username.as_deref(), scene.reason("ada")), (Some("CN=ada"), "NoListener".to_owned()));
+    let status = fixture.user("ada").status.unwrap();
+    assert_eq!(
+        (status.username.as_deref(), fixture.reason("ada")),
+        (Some("CN=ada"), "NoListener".to_owned())
+    );
     let not_after: Timestamp = status.certificate_not_after.unwrap().parse().unwrap();
     assert!((not_after.as_second() - clock::now().as_second() - 365 * 86_400).abs() < 600);
 
-    scene.done();
+    fixture.done();
     for at in [1, 100, 200] {
-        scene.pass(&address, &mut memory, at).await;
+        fixture.pass(&address, &mut cache, at).await;
     }
-    assert_eq!(scene.done(), Vec::<String>::new(), "the certificate is reused");
+    assert_eq!(fixture.done(), Vec::<String>::new(), "the certificate is reused");
 }
 
 #[tokio::test]
 async fn creates_a_thousand_users_in_few_requests() {
-    let (scene, address) = Scene::new().await;
-    let mut memory = Memory::default();
-    (0..1_000).for_each(|index| scene.apply(&format!("user-{index:04}"), &reader(&json!(["Read", "Write"]))));
+    let (fixture, address) = Scene::new().await;
+    let mut cache = Memory::default();
+    (0..1_000)
+        .for_each(|index| fixture.apply(&format!("user-{index:04}"), &reader(&json!(["Read", "Write"]))));
 
     let mut rounds = 1;
-    while scene.pass(&address, &mut memory, 0).await == Some(Duration::ZERO) {
+    while fixture.pass(&address, &mut cache, 0).await == Some(Duration::ZERO) {
         rounds += 1;
     }
 
     let (kubernetes, kafka): (Vec<_>, Vec<_>) =
-        scene.done().into_iter().partition(|write| write.starts_with("PATCH"));
+        fixture.done().into_iter().partition(|write| write.starts_with("PATCH"));
     assert_eq!((rounds, kafka.len()), (4, 12), "{kafka:?}");
     assert_eq!(kubernetes.len(), 4_000, "finalizer, initial status, Secret, final status");
-    assert!((0..1_000).all(|index| scene.lets_in(&format!("user-{index:04}"))));
+    assert!((0..1_000).all(|index| fixture.lets_in(&format!("user-{index:04}"))));
 }
 
 #[tokio::test]
 async fn a_user_has_a_second_credential_while_a_sasl_listener_needs_it() {
-    let (scene, address) = Scene::new().await;
-    let mut memory = Memory::default();
+    let (fixture, address) = Scene::new().await;
+    let mut cache = Memory::default();
     let has_both = |name: &str| {
-        let secret = scene.secret(name).unwrap();
-        let stored = &scene.security().scram[&(1, name.into())];
-        scene.lets_in(name) && Mechanism::Sha256.is_of(stored, text(&secret, secret::PASSWORD).unwrap())
+        let secret = fixture.secret(name).unwrap();
+        let stored = &fixture.security().scram[&(1, name.into())];
+        fixture.lets_in(name) && Mechanism::Sha256.is_of(stored, text(&secret, secret::PASSWORD).unwrap())
     };
-    scene.apply("ada", &reader(&json!(["Read"])));
-    scene.pass(&address, &mut memory, 0).await;
-    let before = scene.secret("ada").unwrap().data;
+    fixture.apply("ada", &reader(&json!(["Read"])));
+    fixture.pass(&address, &mut cache, 0).await;
+    let before = fixture.secret("ada").unwrap().data;
 
-    lock(&scene.credentials).push(AuthenticationType::ScramSha256);
-    scene.apply("bob", &reader(&json!(["Read"])));
-    scene.done();
-    scene.pass(&address, &mut memory, 1).await;
-    let requests: Vec<_> = scene.done().into_iter().filter(|write| write.ends_with("passwords")).collect();
+    lock(&fixture.credentials).push(AuthenticationType::ScramSha256);
+    fixture.apply("bob", &reader(&json!(["Read"])));
+    fixture.done();
+    fixture.pass(&address, &mut cache, 1).await;
+    let requests: Vec<_> = fixture.done().into_iter().filter(|write| write.ends_with("passwords")).collect();
     assert_eq!(requests, ["set 2 passwords", "set 1 passwords"]);
     assert!(has_both("ada") && has_both("bob"));
-    assert_eq!(scene.secret("ada").unwrap().data, before);
-    scene.pass(&address, &mut Memory::default(), 2).await;
-    assert_eq!(scene.done(), Vec::<String>::new());
+    assert_eq!(fixture.secret("ada").unwrap().data, before);
+    fixture.pass(&address, &mut Memory::default(), 2).await;
+    assert_eq!(fixture.done(), Vec::<String>::new());
 
-    scene.commit(RemoveUserScramCredentialRecord { name: "ada".into(), mechanism: 1, ..Default::default() });
-    scene.pass(&address, &mut memory, 3).await;
+    fixture.commit(RemoveUserScramCredentialRecord {
+        name: "ada".into(),
+        mechanism: 1,
+        ..Default::default()
+    });
+    fixture.pass(&address, &mut cache, 3).await;
     assert!(has_both("ada"));
 
-    lock(&scene.credentials).clear();
-    scene.pass(&address, &mut memory, 4).await;
-    assert!(scene.lets_in("ada") && scene.security().scram.len() == 2);
+    lock(&fixture.credentials).clear();
+    fixture.pass(&address, &mut cache, 4).await;
+    assert!(fixture.lets_in("ada") && fixture.security().scram.len() == 2);
 }

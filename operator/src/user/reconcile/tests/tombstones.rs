@@ -4,66 +4,66 @@ use super::*;
 
 /// Applies `ada` and `bob`, and deletes them after their cluster.
 async fn deleted_with_cluster(has_pvcs: bool) -> (Arc<Scene>, String, Memory) {
-    let (scene, address) = Scene::new().await;
-    let mut memory = Memory::default();
+    let (fixture, address) = Scene::new().await;
+    let mut cache = Memory::default();
     if has_pvcs {
         let pvc = json!({"metadata": {"name": "data-0-demo-main-0", "uid": "uid-claim"}});
-        lock(&scene.objects).insert(("persistentvolumeclaims".into(), "data-0-demo-main-0".into()), pvc);
+        lock(&fixture.objects).insert(("persistentvolumeclaims".into(), "data-0-demo-main-0".into()), pvc);
     }
 
     let names = ["ada", "bob"];
-    names.iter().for_each(|name| scene.apply(name, &reader(&json!(["Read"]))));
-    scene.pass(&address, &mut memory, 0).await;
+    names.iter().for_each(|name| fixture.apply(name, &reader(&json!(["Read"]))));
+    fixture.pass(&address, &mut cache, 0).await;
 
-    names.iter().for_each(|name| scene.delete(name));
-    let users = names.iter().map(|name| Arc::new(scene.user(name))).collect();
+    names.iter().for_each(|name| fixture.delete(name));
+    let users = names.iter().map(|name| Arc::new(fixture.user(name))).collect();
     let input = Input { key: key_of_demo(), cluster: None, users, now: Duration::ZERO };
-    pass(&input, &mut memory, &scene.context).await.unwrap();
-    assert!(names.iter().all(|name| scene.user(name).finalizers().is_empty()));
+    pass(&input, &mut cache, &fixture.context).await.unwrap();
+    assert!(names.iter().all(|name| fixture.user(name).finalizers().is_empty()));
 
-    lock(&scene.objects).retain(|(plural, _), _| plural != "kafkausers");
-    (scene, address, memory)
+    lock(&fixture.objects).retain(|(plural, _), _| plural != "kafkausers");
+    (fixture, address, cache)
 }
 
-fn has_tombstones(scene: &Scene) -> bool {
-    lock(&scene.objects).keys().any(|(plural, _)| plural == "configmaps")
+fn has_tombstones(fixture: &Scene) -> bool {
+    lock(&fixture.objects).keys().any(|(plural, _)| plural == "configmaps")
 }
 
 #[tokio::test]
 async fn a_user_that_is_applied_again_works_and_the_other_is_revoked() {
     for restarts in [false, true] {
-        let (scene, address, memory) = deleted_with_cluster(true).await;
-        let mut memory = if restarts { Memory::default() } else { memory };
+        let (fixture, address, cache) = deleted_with_cluster(true).await;
+        let mut cache = if restarts { Memory::default() } else { cache };
 
-        scene.apply("ada", &reader(&json!(["Write"])));
-        assert_eq!(scene.pass(&address, &mut memory, 1).await, Some(Duration::ZERO));
-        scene.pass(&address, &mut memory, 2).await;
+        fixture.apply("ada", &reader(&json!(["Write"])));
+        assert_eq!(fixture.pass(&address, &mut cache, 1).await, Some(Duration::ZERO));
+        fixture.pass(&address, &mut cache, 2).await;
 
-        assert!(scene.reason("ada") == "Ready" && scene.lets_in("ada"));
-        let security = scene.security();
+        assert!(fixture.reason("ada") == "Ready" && fixture.lets_in("ada"));
+        let security = fixture.security();
         let acls: Vec<_> = security.acls.values().map(|acl| (&*acl.principal, acl.operation)).collect();
         assert_eq!((acls, security.scram.len(), security.quotas.len()), (vec![("User:ada", 4)], 1, 1));
-        assert!(!has_tombstones(&scene));
+        assert!(!has_tombstones(&fixture));
     }
 }
 
 #[tokio::test]
 async fn without_retained_claims_nothing_is_left_behind() {
-    let (scene, ..) = deleted_with_cluster(false).await;
-    assert!(!has_tombstones(&scene) && scene.secret("ada").is_none());
+    let (fixture, ..) = deleted_with_cluster(false).await;
+    assert!(!has_tombstones(&fixture) && fixture.secret("ada").is_none());
 }
 
 #[tokio::test]
 async fn a_restored_user_that_is_deleted_before_its_first_reconciliation_is_revoked() {
-    let (scene, address) = Scene::new().await;
-    scene.apply("ada", &reader(&json!(["Read"])));
-    scene.pass(&address, &mut Memory::default(), 0).await;
+    let (fixture, address) = Scene::new().await;
+    fixture.apply("ada", &reader(&json!(["Read"])));
+    fixture.pass(&address, &mut Memory::default(), 0).await;
 
     let key = ("kafkausers".to_owned(), "ada".to_owned());
-    lock(&scene.objects).get_mut(&key).unwrap()["status"] = Value::Null;
-    scene.delete("ada");
-    scene.pass(&address, &mut Memory::default(), 1).await;
+    lock(&fixture.objects).get_mut(&key).unwrap()["status"] = Value::Null;
+    fixture.delete("ada");
+    fixture.pass(&address, &mut Memory::default(), 1).await;
 
-    let security = scene.security();
+    let security = fixture.security();
     assert_eq!((security.acls.len(), security.scram.len(), security.quotas.len()), (0, 0, 0));
 }

@@ -113,8 +113,8 @@ impl Scene {
     fn reasons(&mut self, users: &[KafkaUser]) -> Vec<String> {
         let reason = |verdict| match verdict {
             UserVerdict::Admitted => "+".to_owned(),
-            UserVerdict::Restricted(it) => format!("+{}", it.outcome.reason),
-            UserVerdict::Rejected(it) | UserVerdict::Undecided(it) => it.reason.to_owned(),
+            UserVerdict::Restricted(restriction) => format!("+{}", restriction.outcome.reason),
+            UserVerdict::Rejected(outcome) | UserVerdict::Undecided(outcome) => outcome.reason.to_owned(),
             UserVerdict::Pending => "pending".to_owned(),
         };
         self.apply(users).into_iter().map(reason).collect()
@@ -148,82 +148,89 @@ fn a_rejection_names_its_cause() {
         ),
     ] {
         let verdict = Scene::new(&json!({})).apply(&[user]).remove(0);
-        assert!(matches!(&verdict, UserVerdict::Rejected(it) if it.message.contains(cause)), "{verdict:?}");
+        assert!(
+            matches!(&verdict, UserVerdict::Rejected(outcome) if outcome.message.contains(cause)),
+            "{verdict:?}"
+        );
     }
 }
 
 #[test]
 fn a_forbidden_edit_changes_nothing_and_a_withdrawn_reader_loses_only_that_acl() {
-    let mut scene = Scene::new(&json!({}));
-    scene.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
+    let mut fixture = Scene::new(&json!({}));
+    fixture.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
     let rules = [rule("topic", "prefix", "red.", "Write"), rule("topic", "literal", "blue.x", "Read")];
-    assert_eq!(scene.reasons(&[with_acls("red", "red.app", &rules)]), ["+"]);
+    assert_eq!(fixture.reasons(&[with_acls("red", "red.app", &rules)]), ["+"]);
 
-    let before = scene.acls("red.app");
+    let before = fixture.acls("red.app");
     let wildcard = [with_acls("red", "red.app", &[rule("topic", "literal", "*", "All")])];
-    assert_eq!(scene.reasons(&wildcard), ["+NotPermitted"]);
-    assert_eq!(scene.acls("red.app"), before);
+    assert_eq!(fixture.reasons(&wildcard), ["+NotPermitted"]);
+    assert_eq!(fixture.acls("red.app"), before);
 
-    scene.readers = Some(Readers::default());
-    assert_eq!(scene.reasons(&[with_acls("red", "red.app", &rules)]), ["+NotPermitted"]);
-    assert_eq!(scene.acls("red.app"), ["allow Write topic prefix * red."]);
+    fixture.readers = Some(Readers::default());
+    assert_eq!(fixture.reasons(&[with_acls("red", "red.app", &rules)]), ["+NotPermitted"]);
+    assert_eq!(fixture.acls("red.app"), ["allow Write topic prefix * red."]);
 
-    scene.readers = None;
-    assert_eq!(scene.reasons(&[with_acls("red", "red.app", &rules)]), ["pending"]);
+    fixture.readers = None;
+    assert_eq!(fixture.reasons(&[with_acls("red", "red.app", &rules)]), ["pending"]);
 }
 
 #[test]
 fn a_frozen_reader_keeps_its_acls_and_gets_no_more() {
     let users = ["red.old", "red.new"]
         .map(|name| with_acls("red", name, &[rule("topic", "literal", "blue.x", "Read")]));
-    let mut scene = Scene::new(&json!({}));
-    scene.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
-    assert_eq!(scene.reasons(&users[..1]), ["+"]);
+    let mut fixture = Scene::new(&json!({}));
+    fixture.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
+    assert_eq!(fixture.reasons(&users[..1]), ["+"]);
 
-    scene.readers = Some(Readers { frozen: shared_with_red(), ..Readers::default() });
-    assert_eq!(scene.reasons(&users), ["+", NOT_PERMITTED]);
+    fixture.readers = Some(Readers { frozen: shared_with_red(), ..Readers::default() });
+    assert_eq!(fixture.reasons(&users), ["+", NOT_PERMITTED]);
 }
 
 #[test]
 fn limits_block_only_new_users_and_higher_quotas() {
     let limits = |users, sum| json!({"limits": {"users": users}, "quotas": {"producerByteRate": sum}});
     let rated = |name, age, rate| user("red", name, age, &json!({"quotas": {"producerByteRate": rate}}));
-    let mut scene = Scene::new(&limits(2, 100));
+    let mut fixture = Scene::new(&limits(2, 100));
     let users = [rated("red.a", 3, 60), rated("red.b", 2, 50), rated("red.c", 1, 40), rated("red.d", 0, 1)];
 
-    assert_eq!(scene.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
+    assert_eq!(fixture.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
 
-    scene.tenants[0] = tenant("red", 1, &limits(1, 10));
-    assert_eq!(scene.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
-    assert_eq!(scene.reasons(&[rated("red.a", 3, 61), rated("red.c", 1, 30)]), ["+LimitExceeded", "+"]);
-    assert_eq!(scene.reasons(&[user("red", "red.a", 3, &json!({}))]), ["+LimitExceeded"], "it needs a quota");
+    fixture.tenants[0] = tenant("red", 1, &limits(1, 10));
+    assert_eq!(fixture.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
+    assert_eq!(fixture.reasons(&[rated("red.a", 3, 61), rated("red.c", 1, 30)]), ["+LimitExceeded", "+"]);
+    assert_eq!(
+        fixture.reasons(&[user("red", "red.a", 3, &json!({}))]),
+        ["+LimitExceeded"],
+        "it needs a quota"
+    );
 }
 
 #[test]
 fn a_user_name_stays_with_the_resource_that_has_it() {
-    let mut scene = Scene::new(&json!({}));
+    let mut fixture = Scene::new(&json!({}));
     let named = |name, age| user("red", name, age, &json!({"userName": "red.app"}));
-    assert_eq!(scene.reasons(&[named("young", 0)]), ["+"]);
-    assert_eq!(scene.reasons(&[named("old", 9), named("young", 0)]), ["Conflict", "+"]);
+    assert_eq!(fixture.reasons(&[named("young", 0)]), ["+"]);
+    assert_eq!(fixture.reasons(&[named("old", 9), named("young", 0)]), ["Conflict", "+"]);
 }
 
 #[test]
 fn a_tenant_that_keeps_replacing_its_certificate_users_cannot_fill_the_revocation_list() {
-    let mut scene = Scene::new(&json!({}));
+    let mut fixture = Scene::new(&json!({}));
     let certified = |team: &str, index: usize| {
         user(team, &format!("{team}.{index:056}"), 0, &json!({"authentication": {"type": "tls"}}))
     };
     for round in 0..6 {
         let users: Vec<_> = (0..1_000).map(|index| certified("red", round * 1_000 + index)).collect();
-        scene.apply(&users);
-        let deleted = std::mem::take(&mut scene.record.0).into_keys();
-        scene.revoked.subjects.extend(deleted.map(|subject| (subject, Revocation::default())));
+        fixture.apply(&users);
+        let deleted = std::mem::take(&mut fixture.record.0).into_keys();
+        fixture.revoked.subjects.extend(deleted.map(|subject| (subject, Revocation::default())));
     }
-    assert!((2_000..2_200).contains(&scene.revoked.subjects.len()));
+    assert!((2_000..2_200).contains(&fixture.revoked.subjects.len()));
 
     let with_password = user("red", "red.app", 0, &json!({"authentication": {"type": "scram-sha-512"}}));
     let users = [certified("red", 9_999), certified("red", 0), with_password, certified("blue", 0)];
-    assert_eq!(scene.reasons(&users), [LIMIT_EXCEEDED, "+", "+", "+"]);
+    assert_eq!(fixture.reasons(&users), [LIMIT_EXCEEDED, "+", "+", "+"]);
 }
 
 const PREFIXES: [&str; 6] = ["a.", "a_", "a.b.", "a-", "b.", "kafka-"];
@@ -278,20 +285,20 @@ fn no_history_of_edits_gives_a_user_access_outside_its_prefix_without_a_grant() 
     for seed in 0..3_000 {
         let dice = &mut Dice::new(seed);
         let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[dice.below(6)]}));
-        let mut scene = Scene { tenants: [("red", 1), ("blue", 0)].map(grant).into(), ..Scene::default() };
+        let mut fixture = Scene { tenants: [("red", 1), ("blue", 0)].map(grant).into(), ..Scene::default() };
         for _ in 0..6 {
             let granted = NAMES[1..].iter().filter(|_| dice.one_in(2));
             let readers: TenantsByTopic =
                 granted.map(|name| ((*name).to_owned(), ["red".to_owned()].into())).collect();
-            scene.readers = Some(Readers { granted: readers.clone(), ..Readers::default() });
-            let users: Vec<_> = scene.tenants.iter().map(|tenant| random_user(dice, tenant)).collect();
-            scene.apply(&users);
+            fixture.readers = Some(Readers { granted: readers.clone(), ..Readers::default() });
+            let users: Vec<_> = fixture.tenants.iter().map(|tenant| random_user(dice, tenant)).collect();
+            fixture.apply(&users);
 
-            for acl in scene.image.security.acls.values() {
-                let resource = &scene.record.0[acl.principal.trim_start_matches("User:")].resource;
+            for acl in fixture.image.security.acls.values() {
+                let resource = &fixture.record.0[acl.principal.trim_start_matches("User:")].resource;
                 let owner = resource.split('/').next().unwrap();
                 for name in NAMES.iter().chain(&["other"]).filter(|name| reaches(acl, name)) {
-                    let first = scene.tenants.iter().find(|tenant| name.starts_with(&tenant.spec.prefix));
+                    let first = fixture.tenants.iter().find(|tenant| name.starts_with(&tenant.spec.prefix));
                     let is_read = acl.resource_type == 2 && [3, 8].contains(&acl.operation);
                     match acl.resource_type {
                         4 => assert_eq!(acl.operation, 12, "seed {seed}"),

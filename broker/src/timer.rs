@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use ottla_common::clock::{self, Millis};
 
-/// The time that is left until `deadline`.
+/// The time remaining until `deadline`.
 pub(crate) fn left_until(deadline: Millis) -> Duration {
     Duration::from_millis(deadline.since(clock::monotonic()).unsigned_abs())
 }
 
-/// Returns when `woken` does, or at the deadline if there is one. Without a deadline it sets no timer.
+/// Waits for `woken` or the deadline, whichever comes first. Without a deadline it sets no timer.
 pub(crate) async fn wait(woken: impl Future<Output = ()>, deadline: Option<Millis>) {
     match deadline.map(left_until) {
         None => woken.await,

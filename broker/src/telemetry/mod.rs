@@ -1,8 +1,8 @@
-//! Metrics, under the names that the usual Kafka rules of the JMX exporter produce, so that dashboards fit.
-//! Only metrics that are fed are there.
+//! Metrics, under the names that the JMX exporter's usual Kafka rules produce, so that existing dashboards
+//! work. Only metrics that are actually measured are exported.
 //!
-//! This module has the counters that the request path feeds, and the levels of loggers. `admin::metrics`
-//! reads the state of the broker (sizes, offsets, counts) at each scrape.
+//! This module has the counters that the request path updates, and the log levels. `admin::metrics` reads the
+//! broker's state (sizes, offsets, counts) at each scrape.
 
 pub mod initial_levels;
 mod locality;
@@ -25,15 +25,15 @@ pub use verifications::VerificationMetrics;
 /// All counters.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// By API.
+    /// Requests by API.
     pub requests: RequestMetrics,
-    /// By topic.
+    /// Traffic by topic.
     pub topics: TopicMetrics,
-    /// By the consumer's rack.
+    /// Fetch traffic by the consumer's rack.
     pub locality: LocalityMetrics,
-    /// By listener.
+    /// Connections by listener.
     pub network: NetworkMetrics,
-    /// Of transactions.
+    /// Transaction verifications.
     pub verifications: VerificationMetrics,
 }
 

@@ -42,12 +42,12 @@ impl NetworkMetrics {
         ConnectionGauge(gauge)
     }
 
-    /// Counts a client that has proven who it is.
+    /// Counts a successful authentication.
     pub fn authenticated(&self, listener: &ListenerName) {
         self.authenticated.get_or_create(&ListenerLabel { listener: listener.as_str().to_owned() }).inc();
     }
 
-    /// Counts a client that has not.
+    /// Counts a failed authentication.
     pub fn authentication_failed(&self, listener: &ListenerName) {
         self.denied.get_or_create(&ListenerLabel { listener: listener.as_str().to_owned() }).inc();
     }

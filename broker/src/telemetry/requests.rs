@@ -15,7 +15,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-/// Quantiles cover the last so many seconds, and up to as many before.
+/// Quantiles cover the current window and the previous one.
 const WINDOW: Duration = Duration::from_secs(60);
 /// Buckets per power of two, so that a value is known to within an eighth.
 const STEPS: u32 = 8;
@@ -25,13 +25,13 @@ pub(super) const QUANTILES: [(f64, &str); 5] =
 /// A request that is being measured.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
-    /// Which API.
+    /// The request's API.
     pub api: ApiKey,
-    /// Which version of it.
+    /// The API version.
     pub version: i16,
     /// When its last byte was read.
     pub arrived: Instant,
-    /// Its size.
+    /// The request size.
     pub bytes: usize,
 }
 
@@ -67,10 +67,11 @@ struct Histograms {
 }
 
 impl RequestMetrics {
-    /// Measures a request whose response was sent.
+    /// Records a request whose response was sent.
     pub fn done(&self, timing: &Timing) {
         let request = timing.api.name();
         self.requests.get_or_create(&VersionLabel { request, version: i32::from(timing.version) }).inc();
+
         let now = Instant::now();
         let took = now.saturating_duration_since(timing.arrived);
         let mut histograms = self.histograms.lock();
@@ -87,8 +88,8 @@ impl RequestMetrics {
     }
 }
 
-/// Counts values on a logarithmic scale, in two windows. When the newer one is full, the older one is
-/// dropped.
+/// Counts values in logarithmic buckets, over two windows. When the newer window ends, it replaces the older
+/// one.
 #[derive(Debug)]
 pub(super) struct Histogram {
     pub(super) count: u64,
@@ -107,16 +108,18 @@ impl Histogram {
             self.older = std::mem::take(&mut self.newer);
             self.began = now;
         }
+
         self.count += 1;
         *self.newer.entry(bucket(value)).or_default() += 1;
     }
 
-    /// The value that `part` of all values does not exceed.
+    /// The value that this `fraction` of all values does not exceed.
     pub(super) fn quantile(&self, part: f64) -> f64 {
         let mut buckets = self.older.clone();
         for (bucket, count) in &self.newer {
             *buckets.entry(*bucket).or_default() += count;
         }
+
         let total: u64 = buckets.values().sum();
         let mut left = part * total as f64;
         for (bucket, count) in buckets {
@@ -133,6 +136,7 @@ fn bucket(value: u64) -> u32 {
     if value < u64::from(STEPS) {
         return u32::try_from(value).unwrap_or(0);
     }
+
     let power = value.ilog2();
     let step = (value >> (power - STEPS.ilog2())) & u64::from(STEPS - 1);
     (power - STEPS.ilog2() + 1) * STEPS + u32::try_from(step).unwrap_or(0)
@@ -143,6 +147,7 @@ fn upper(bucket: u32) -> u64 {
     if bucket < STEPS {
         return u64::from(bucket);
     }
+
     let shift = bucket / STEPS - 1;
     let step = u64::from(bucket % STEPS) + u64::from(STEPS) + 1;
     step.checked_shl(shift).unwrap_or(u64::MAX).saturating_sub(1)
@@ -151,7 +156,7 @@ fn upper(bucket: u32) -> u64 {
 #[derive(Debug)]
 struct HistogramsCollector(Arc<Mutex<BTreeMap<&'static str, Histograms>>>);
 
-/// A metric: its name, its help text, its histogram, and by what the histogram's values are divided.
+/// A metric's name, help text, histogram, and the divisor that converts its unit.
 type Metric = (&'static str, &'static str, fn(&Histograms) -> &Histogram, f64);
 
 const METRICS: [Metric; 2] = [
@@ -176,6 +181,7 @@ impl Collector for HistogramsCollector {
                     metric.encode(family.encode_family(&QuantileLabel { request, quantile })?)?;
                 }
             }
+
             let name = format!("{name}_count");
             let mut family = encoder.encode_descriptor(
                 &name,
@@ -214,6 +220,7 @@ mod tests {
         }
         assert!((45.0..60.0).contains(&histogram.quantile(0.5)), "{}", histogram.quantile(0.5));
         assert!((95.0..115.0).contains(&histogram.quantile(0.99)));
+
         for minute in 1..=2 {
             histogram.add(1, start + WINDOW * minute);
         }

@@ -1,4 +1,4 @@
-//! Traffic per topic, and of all topics together (`kafka.server:type=BrokerTopicMetrics`).
+//! Traffic per topic and in total (`kafka.server:type=BrokerTopicMetrics`).
 
 use std::fmt::Error;
 
@@ -52,6 +52,7 @@ impl TopicMetrics {
                 | ErrorCode::InvalidTopicException)
         );
         let labels = [Some(&TopicLabel::ALL), Some(&one).filter(|_| exists)];
+
         for label in labels.into_iter().flatten() {
             self.produce_requests.get_or_create(label).inc();
             match outcome {
@@ -68,8 +69,8 @@ impl TopicMetrics {
         }
     }
 
-    /// Counts the partitions of one topic that a fetch has read. `topic` is the name of an existing topic. As
-    /// in Kafka, what followers copy is not among the bytes out.
+    /// Counts the partitions of one topic that a fetch has read. `topic` is `None` if it does not exist. As
+    /// in Kafka, bytes out excludes replication traffic.
     pub fn fetched<'a>(
         &self,
         topic: Option<&str>,
@@ -84,6 +85,7 @@ impl TopicMetrics {
             failed += u64::from(data.error_code != 0);
             bytes += data.records.as_ref().map_or(0, Records::len);
         }
+
         let one = topic.map(|topic| TopicLabel { topic: Some(topic.to_owned()) });
         for label in [Some(&TopicLabel::ALL), one.as_ref()].into_iter().flatten() {
             self.fetch_requests.get_or_create(label).inc_by(all);
@@ -103,7 +105,7 @@ impl TopicMetrics {
         }
     }
 
-    /// Of all topics together: records in, bytes in, bytes out.
+    /// Records in, bytes in and bytes out, summed over all topics.
     pub fn totals(&self) -> (u64, u64, u64) {
         let all = |family: &Family<TopicLabel, Counter>| family.get_or_create(&TopicLabel::ALL).get();
         (all(&self.messages_in), all(&self.bytes_in), all(&self.bytes_out))

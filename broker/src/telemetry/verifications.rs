@@ -1,4 +1,4 @@
-//! What leaders ask the coordinators of transactions (`kafka.server:type=AddPartitionsToTxnManager`).
+//! Transaction verification metrics (`kafka.server:type=AddPartitionsToTxnManager`).
 
 use std::fmt::Error;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::requests::{Histogram, QUANTILES};
 const FAILURES: &str = "kafka_server_addpartitionstotxnmanager_verificationfailurerate";
 const TIME: &str = "kafka_server_addpartitionstotxnmanager_verificationtimems";
 
-/// How long verifications take, and how many fail.
+/// The latency and the failures of verifications.
 #[derive(Debug, Default)]
 pub struct VerificationMetrics {
     failures: Counter,
@@ -29,7 +29,7 @@ pub struct VerificationMetrics {
 struct Times(Arc<Mutex<Option<Histogram>>>);
 
 impl VerificationMetrics {
-    /// Measures a verification in which so many partitions were not confirmed.
+    /// Records a verification. `failed` is the number of partitions that were not confirmed.
     pub fn done(&self, took: Duration, failed: usize) {
         self.failures.inc_by(failed as u64);
         let now = Instant::now();
@@ -47,12 +47,14 @@ impl VerificationMetrics {
 impl Collector for Times {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let Some(micros) = &*self.0.lock() else { return Ok(()) };
+
         let help = "Milliseconds that a transaction's first batch waited for verification by the coordinator";
         let mut family = encoder.encode_descriptor(TIME, help, None, MetricType::Gauge)?;
         for (part, quantile) in QUANTILES {
             let metric = ConstGauge::new(micros.quantile(part) / 1000.0);
             metric.encode(family.encode_family(&[("quantile", quantile)])?)?;
         }
+
         let name = format!("{TIME}_count");
         let family = encoder.encode_descriptor(
             &name,

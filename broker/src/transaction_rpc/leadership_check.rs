@@ -23,7 +23,7 @@ use crate::replication::Connections;
 
 /// How long a response waits for the replicas. It equals the default timeout of a write.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause before a replica is asked again, and between two looks at who is in sync.
+/// The interval for querying a replica again, and for rechecking whether it is still electable.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Confirms this broker's leadership of a coordinator partition with the partition's other replicas.
@@ -33,9 +33,9 @@ pub struct LeadershipCheck<C: Connect = Connections, M = FreshMetadata> {
 }
 
 impl LeadershipCheck {
-    /// Asks over connections of its own.
+    /// Creates a check that uses dedicated connections.
     pub fn new(connections: Connections, metadata: FreshMetadata) -> Self {
-        // A request that a dead broker never answers must not hold up those to its next start.
+        // The timeout keeps a request to a dead broker from blocking requests after its restart.
         Self::over(connections.within(CHECK_TIMEOUT), metadata)
     }
 }
@@ -45,18 +45,20 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
         Self { replicas: InterBrokerSender::new(connections), metadata }
     }
 
-    /// Returns once it is certain that nobody else has written to `log` before this call.
+    /// Waits until it is certain that no other leader wrote to `log` before this call.
     ///
     /// # Errors
     /// This broker no longer leads, or neither the in-sync replicas nor the quorum confirm that in time.
     pub(crate) async fn confirm(&self, log: Option<Arc<PartitionLog>>) -> Result<(), ErrorCode> {
         let log = log.ok_or(ErrorCode::NotCoordinator)?;
+
         let all = join_all(log.partition.electable_replicas().into_iter().map(|id| self.hear(&log, id)));
         let are_heard = tokio::select! {
             biased;
             heard = timeout(CHECK_TIMEOUT, all) => heard.is_ok(),
             () = self.hear_quorum(&log) => true,
         };
+
         match log.partition.leads_since(log.since.0) {
             true if are_heard => Ok(()),
             true => Err(ErrorCode::CoordinatorNotAvailable),
@@ -64,7 +66,8 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
         }
     }
 
-    /// Returns once current metadata has this broker's leader epoch. The replicas get a head start.
+    /// Waits until a linearizable metadata read shows this broker's leader epoch. The replicas get a head
+    /// start.
     async fn hear_quorum(&self, log: &PartitionLog) {
         let name = log.partition.name();
         let mut pause = PAUSE;
@@ -79,7 +82,7 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
         }
     }
 
-    /// Returns once the replica has confirmed, or cannot succeed this broker any more.
+    /// Waits until the replica has confirmed the leadership or is no longer electable.
     async fn hear(&self, log: &PartitionLog, replica: i32) {
         let partition = &log.partition;
         let name = log.partition.name();
@@ -88,6 +91,7 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
             index: name.partition,
             epoch: partition.leadership().epoch,
         };
+
         let confirms = async {
             while self.replicas.ask(replica, question()).await != Some(true) {
                 sleep(PAUSE).await;
@@ -98,6 +102,7 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
                 sleep(PAUSE).await;
             }
         };
+
         tokio::select! {
             biased;
             () = confirms => {}
@@ -112,7 +117,7 @@ impl<C: Connect, M> std::fmt::Debug for LeadershipCheck<C, M> {
     }
 }
 
-/// Whether a replica knows no leader epoch after this one.
+/// Checks that a replica knows no leader epoch after `epoch`.
 struct Question {
     topic: Str,
     index: i32,
@@ -128,13 +133,15 @@ impl BatchedRequest for Question {
 
     fn key(&self) {}
 
-    /// Names the next epoch. Only a replica that has the partition and is before that epoch calls it unknown.
+    /// Sends `epoch + 1`. Only a replica that has the partition and has not reached that epoch returns
+    /// UNKNOWN_LEADER_EPOCH.
     fn request(questions: &[Self]) -> OffsetForLeaderEpochRequest {
         let mut topics = BTreeMap::<_, BTreeMap<_, _>>::new();
         for it in questions {
             let lowest = topics.entry(it.topic.clone()).or_default().entry(it.index).or_insert(it.epoch);
             *lowest = it.epoch.min(*lowest);
         }
+
         let row = |(partition, epoch): (i32, i32)| OffsetForLeaderPartition {
             partition,
             current_leader_epoch: epoch.saturating_add(1),
@@ -189,6 +196,7 @@ mod tests {
         let partitions = (0..).zip(told).map(row).collect();
         let topics = vec![OffsetForLeaderTopicResult { topic: "t".into(), partitions, ..Default::default() }];
         let response = OffsetForLeaderEpochResponse { topics, ..Default::default() };
+
         let questions = [0, 1, 2, 3, 4, 0].map(|index| about(index, 1));
         assert_eq!(Question::answers(&questions, &response), [true, false, false, false, false, true]);
     }

@@ -65,6 +65,7 @@ impl MarkerWorld {
         let mut image = MetadataImage::empty("cluster".into());
         let topic_id = TOPIC_ID;
         image.apply(&TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into()).unwrap();
+
         for (partition_id, it) in (0..).zip(&self.partitions) {
             let record = PartitionRecord {
                 partition_id,
@@ -91,9 +92,11 @@ impl MarkerWorld {
             Ignored::Generation => MarkerToken { generation: 0, ..token },
             Ignored::LeaderEpoch => MarkerToken { leader_epoch: partition.leader_epoch, ..token },
         };
+
         if partition.leader != node || !self.fences[node].admits(token, TOPIC_ID, partition.leader_epoch) {
             return ErrorCode::NotLeaderOrFollower;
         }
+
         let number = marker.coordinator_epoch;
         if let Some(open) = partition.open.remove(&marker.producer_id).filter(|open| *open != number) {
             self.violations.push(format!("the marker of transaction {number} ended {open} in t-{index}"));
@@ -122,6 +125,7 @@ impl Peer for FaultyLink {
     ) -> Result<R::Response, PeerError> {
         let request = encode_to_bytes(&build(VERSION), VERSION).unwrap();
         let request: WriteTxnMarkersRequest = decode_exact(request, VERSION).unwrap();
+
         let node = self.0;
         let world = Arc::clone(&self.1.0);
         let (delay, wait) = {
@@ -130,6 +134,7 @@ impl Peer for FaultyLink {
             let wait = if world.rng.one_in(4) { world.millis_below(200) } else { REQUEST_TIMEOUT };
             (world.millis_below(longest), wait)
         };
+
         // A task of its own, because the request still arrives after a reset or a timeout.
         let response = tokio::spawn(async move {
             sleep(delay).await;
@@ -137,6 +142,7 @@ impl Peer for FaultyLink {
             let of = |producer| markers.iter().find(|it| it.producer_id == producer).unwrap();
             marked(request, &mut |producer, index| world.lock().append(node, of(producer), index).code())
         });
+
         let response = timeout(wait, response).await.map_err(|_| PeerError("no response".into()))?.unwrap();
         Ok(decode_exact(encode_to_bytes(&response, VERSION).unwrap(), VERSION).unwrap())
     }
@@ -146,6 +152,7 @@ async fn move_leaders(world: SharedWorld, metadata: watch::Sender<Arc<MetadataIm
     loop {
         let pause = world.0.lock().millis_below(10_000);
         sleep(pause).await;
+
         let (image, lag) = {
             let mut world = world.0.lock();
             let index = world.rng.below(PARTITIONS);
@@ -154,6 +161,7 @@ async fn move_leaders(world: SharedWorld, metadata: watch::Sender<Arc<MetadataIm
             world.partitions[index].leader_epoch += 1;
             (world.image(), world.millis_below(500))
         };
+
         sleep(lag).await;
         metadata.send_replace(image);
     }
@@ -171,6 +179,7 @@ async fn run_transactions(world: &SharedWorld, markers: &Markers<SharedWorld>, p
             (partitions, world.millis_below(5_000))
         };
         sleep(duration).await;
+
         let marker = Marker {
             producer_id,
             producer_epoch: 0,
@@ -179,6 +188,7 @@ async fn run_transactions(world: &SharedWorld, markers: &Markers<SharedWorld>, p
             transaction_version: 0,
         };
         let written = timeout(Duration::from_hours(1), markers.write(marker, partitions)).await;
+
         let mut world = world.0.lock();
         if written != Ok(Ok(())) || world.partitions.iter().any(|it| it.open.contains_key(&producer_id)) {
             world.violations.push(format!("transaction {number} is still open: {written:?}"));
@@ -192,11 +202,13 @@ fn violations(seed: u64, ignored: Ignored) -> Vec<String> {
     let (metadata, images) = watch::channel(world.image());
     let world = SharedWorld(Arc::new(Mutex::new(world)));
     let markers = Markers::new(world.clone(), images, 1);
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     runtime.unwrap().block_on(async {
         tokio::spawn(move_leaders(world.clone(), metadata));
         join_all((0..PRODUCERS).map(|producer| run_transactions(&world, &markers, producer))).await;
     });
+
     std::mem::take(&mut world.0.lock().violations)
 }
 

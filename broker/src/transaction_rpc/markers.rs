@@ -26,13 +26,13 @@ use crate::cluster_client::inter_broker_sender::{
 };
 use crate::replication::Connections;
 
-/// The pause before a marker is sent again begins with this, and doubles.
+/// The range of the exponential backoff for resending a marker.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(250);
-/// A marker that is not written for so long is logged, and again each time as long.
+/// How often to warn about a marker that is still not written.
 const LATE: Duration = Duration::from_secs(60);
 
-/// A partition knows a later coordinator, or a later epoch of the producer.
+/// A partition has seen a newer coordinator epoch or producer epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the transaction marker was fenced by a newer coordinator epoch or producer epoch")]
 pub struct Fenced;
@@ -71,25 +71,25 @@ struct Delivery {
 /// Partitions by the broker that leads them.
 type ByLeader = BTreeMap<i32, Vec<(Str, i32)>>;
 
-/// A partition that still lacks its marker, and why.
+/// A partition that still needs its marker, with the last error.
 type Lacking = ((Str, i32), ErrorCode);
 
 impl<C: Connect> Markers<C> {
-    /// Finds leaders in the newest of the `images`. `sender` is a random ID of this process.
+    /// Looks up leaders in `images`. `sender` is a random ID of this process.
     pub fn new(connections: C, images: Images, sender: u64) -> Self {
         Self { requests: InterBrokerSender::new(connections), images, sender, generations: Arc::default() }
     }
 
-    /// Asks `handler` wherever the broker `node` is to be asked: that is this one.
+    /// Routes requests for this broker, `node`, directly to `handler`.
     pub fn serve_here(&self, node: i32, handler: Handler<WriteTxnMarkersRequest>) {
         self.requests.serve_here(node, handler);
     }
 
-    /// Returns when each partition has replicated the marker or is deleted. Until then the marker is sent
-    /// again and again; dropping the future ends that.
+    /// Retries until every partition has replicated the marker or has been deleted. Dropping the future stops
+    /// the retries.
     ///
     /// # Errors
-    /// A partition has refused the marker for good. Others may have it.
+    /// A partition permanently rejected the marker. Other partitions may have written it.
     pub async fn write(&self, marker: Marker, mut partitions: Vec<(Str, i32)>) -> Result<(), Fenced> {
         let mut pause = FIRST_PAUSE;
         let mut quiet_since = Instant::now();
@@ -103,12 +103,14 @@ impl<C: Connect> Markers<C> {
             else {
                 return Ok(());
             };
+
             if quiet_since.elapsed() >= LATE {
                 warn!(producer = marker.producer_id, %topic, partition, %error,
                     "failed to write a transaction marker; still retrying. The transaction cannot complete \
                      until then: check the partition's leader and ISR");
                 quiet_since = Instant::now();
             }
+
             partitions = lacking.into_iter().map(|(partition, _)| partition).collect();
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
@@ -132,12 +134,14 @@ impl<C: Connect> Markers<C> {
             Some(((topic.clone(), *index), MarkerToken { sender, generation, topic_id, leader_epoch }))
         };
         let tokens = partitions.iter().filter(|_| !is_harmless_late(marker)).filter_map(token).collect();
+
         let can_abandon = |image: &MetadataImage| can_abandon(image, node, marker, &partitions);
         let codes = tokio::select! {
             biased;
             codes = self.requests.ask(node, Delivery { marker, partitions: partitions.clone(), tokens }) => codes,
             () = until(&self.images, can_abandon) => None,
         };
+
         attempt.has_response = codes.is_some();
         let codes = codes.unwrap_or_else(|| vec![ErrorCode::NetworkException; partitions.len()]);
         still_lacking(partitions, codes)
@@ -159,6 +163,7 @@ fn can_abandon(image: &MetadataImage, node: i32, marker: Marker, partitions: &[(
     if is_harmless_late(marker) {
         return partitions.iter().any(|(topic, index)| leader(image, topic, *index) != Some(node));
     }
+
     let has_moved = |(topic, index): &(Str, i32)| {
         image.partition(topic, *index).is_none_or(|it| it.leader >= 0 && it.leader != node)
     };
@@ -179,13 +184,13 @@ fn route(image: &MetadataImage, partitions: Vec<(Str, i32)>) -> (ByLeader, Vec<L
     (led, leaderless)
 }
 
-/// Who has to get the marker again. Errors that nobody expects count as passing: giving up would leave the
-/// transaction open for ever.
+/// The partitions to retry. Unexpected errors count as retriable, because giving up would leave the
+/// transaction open forever.
 fn still_lacking(partitions: Vec<(Str, i32)>, codes: Vec<ErrorCode>) -> Result<Vec<Lacking>, Fenced> {
     let mut lacking = Vec::new();
     for (partition, code) in partitions.into_iter().zip(codes) {
         match code {
-            // A log that takes no markers has taken no transaction either.
+            // A log that does not support markers cannot contain transactional records either.
             ErrorCode::None | ErrorCode::UnsupportedForMessageFormat | ErrorCode::UnsupportedVersion => {}
             ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => return Err(Fenced),
             other => lacking.push((partition, other)),
@@ -206,8 +211,8 @@ impl Delivery {
 impl BatchedRequest for Delivery {
     type Request = WriteTxnMarkersRequest;
     type Key = i64;
-    /// A request is answered when its slowest partition has replicated; others need not wait for that.
     type Answer = Vec<ErrorCode>;
+    /// A response waits for its slowest partition to replicate, which should not delay other markers.
     const IN_FLIGHT: usize = 4;
 
     fn key(&self) -> i64 {
@@ -243,6 +248,7 @@ impl BatchedRequest for Delivery {
                 }
             }
         }
+
         let answer = |Self { marker, partitions, .. }: &Self| {
             let code = |(topic, index): &(Str, i32)| told(codes.get(&(marker.producer_id, topic, *index)));
             partitions.iter().map(code).collect()
@@ -261,6 +267,7 @@ mod tests {
         for done in [ErrorCode::None, ErrorCode::UnsupportedForMessageFormat, ErrorCode::UnsupportedVersion] {
             assert_eq!(lacking(done), Ok(0), "{done}");
         }
+
         for again in [
             ErrorCode::UnknownTopicOrPartition,
             ErrorCode::NotEnoughReplicasAfterAppend,
@@ -269,6 +276,7 @@ mod tests {
         ] {
             assert_eq!(lacking(again), Ok(1), "{again}");
         }
+
         for outdated in [ErrorCode::InvalidProducerEpoch, ErrorCode::TransactionCoordinatorFenced] {
             assert_eq!(lacking(outdated), Err(Fenced), "{outdated}");
         }

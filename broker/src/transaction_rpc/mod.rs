@@ -2,7 +2,7 @@
 //!
 //! - [`Verifier`]: a partition leader checks with the coordinator before it accepts a transaction's first
 //!   batch.
-//! - [`Markers`]: a coordinator sends a transaction's markers to the partition leaders.
+//! - [`MarkerSender`]: a coordinator sends a transaction's markers to the partition leaders.
 //! - [`MarkerFence`]: a leader rejects a marker that arrives after its own retry.
 //! - [`LeadershipCheck`]: a coordinator confirms its leadership with its replicas before it answers a read.
 //!
@@ -27,7 +27,7 @@ use std::collections::HashMap;
 
 use ottla_wire::Str;
 
-/// Each topic once, in the order of first mention, with its partitions.
+/// Groups partitions by topic, in order of first appearance.
 fn by_topic(partitions: &[(Str, i32)]) -> Vec<(Str, Vec<i32>)> {
     let mut places = HashMap::new();
     let mut topics: Vec<(Str, Vec<i32>)> = Vec::new();

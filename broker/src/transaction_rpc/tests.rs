@@ -1,4 +1,4 @@
-//! Verifications and markers against brokers that answer as a test wants.
+//! Tests verification and markers against mock brokers with scripted responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use super::*;
 use crate::config::Config;
 
 const STATES: &str = "__transaction_state";
-/// A broker that never answers.
+/// A broker that never responds.
 const SILENT: i32 = 9;
 const SENDER: u64 = 77;
 const LONG: Duration = Duration::from_secs(20);
@@ -40,11 +40,11 @@ struct Brokers(Arc<Mutex<Script>>);
 
 #[derive(Default)]
 struct Script {
-    /// The error of partitions by their index.
+    /// The error to return, by partition index.
     errors: HashMap<i32, ErrorCode>,
-    /// So many of the next requests fail.
+    /// The number of upcoming requests that fail.
     failures: usize,
-    /// Of each request that was answered: the broker, and the producer id and partition of each row.
+    /// For each completed request: the broker, and the producer ID and partition of each row.
     seen: Vec<(i32, Vec<(i64, i32)>)>,
     /// The token of each marker that was sent, with or without a response.
     tokens: Vec<Option<MarkerToken>>,
@@ -65,7 +65,7 @@ impl Peer for Link {
         &mut self,
         build: impl FnOnce(i16) -> R + Send,
     ) -> Result<R::Response, PeerError> {
-        // The oldest versions that brokers use among each other.
+        // The oldest versions used between brokers.
         let version = if R::KEY == ApiKey::WriteTxnMarkers { 1 } else { 4 };
         let request = encode_to_bytes(&build(version), version).unwrap();
         if R::KEY == ApiKey::WriteTxnMarkers {
@@ -73,6 +73,7 @@ impl Peer for Link {
             let tokens = sent.markers.iter().map(|it| MarkerToken::decode(&it.topics[0]).unwrap().pop());
             self.1.0.lock().tokens.extend(tokens);
         }
+
         if self.0 == SILENT {
             std::future::pending::<()>().await;
         }
@@ -81,6 +82,7 @@ impl Peer for Link {
             script.failures = left;
             return Err(PeerError("closed".into()));
         }
+
         let mut rows = Vec::new();
         let mut code = |producer, index| {
             rows.push((producer, index));
@@ -92,6 +94,7 @@ impl Peer for Link {
             }
             _ => encode_to_bytes(&added(decode_exact(request, version).unwrap(), &mut code), version),
         };
+
         script.seen.push((self.0, rows));
         Ok(decode_exact(response.unwrap(), version).unwrap())
     }
@@ -191,18 +194,21 @@ async fn verify(verifier: &Verifier<Brokers>, verify_only: bool) -> ErrorCode {
 async fn questions_gather_by_coordinator_and_each_gets_its_own_codes() {
     let (verifier, brokers, _metadata) = verifier(&[1, 2], &[]);
     brokers.0.lock().errors.insert(5, ErrorCode::TransactionAbortable);
+
     // Java's hash of "b" and "d" is even, that of "a" is odd.
     let asked = [("b", 1, vec![5, 6]), ("b", 2, vec![6]), ("d", 3, vec![5]), ("a", 4, vec![6])];
     let verifier = &verifier;
     let ask = |(id, producer, indexes): (&'static str, i64, Vec<i32>)| async move {
         verifier.verify(&id.into(), producer, 0, true, of_t(&indexes)).await
     };
+
     let none = ErrorCode::None;
     let abortable = ErrorCode::TransactionAbortable;
     assert_eq!(
         join_all(asked.map(ask)).await,
         [vec![abortable, none], vec![none], vec![abortable], vec![none]]
     );
+
     let mut seen = brokers.0.lock().seen.clone();
     seen.sort_by_key(|(node, _)| *node);
     assert_eq!(seen, [(1, vec![(1, 6), (1, 5), (3, 5)]), (1, vec![(2, 6)]), (2, vec![(4, 6)])]);
@@ -212,6 +218,7 @@ async fn questions_gather_by_coordinator_and_each_gets_its_own_codes() {
 async fn a_coordinator_that_is_missing_or_fails_or_is_replaced_holds_nobody_up() {
     let (verifier, brokers, metadata) = verifier(&[-1], &[]);
     assert_eq!(verify(&verifier, true).await, ErrorCode::CoordinatorNotAvailable);
+
     metadata.send_replace(image(STATES, &[SILENT]));
     let replace = async {
         sleep(MOMENT).await;
@@ -219,6 +226,7 @@ async fn a_coordinator_that_is_missing_or_fails_or_is_replaced_holds_nobody_up()
     };
     let (code, ()) = tokio::join!(timeout(LONG, verify(&verifier, true)), replace);
     assert_eq!(code, Ok(ErrorCode::CoordinatorNotAvailable));
+
     for (failures, code) in [(1, ErrorCode::None), (2, ErrorCode::NetworkException)] {
         brokers.0.lock().failures = failures;
         assert_eq!(verify(&verifier, true).await, code);
@@ -229,7 +237,7 @@ async fn a_coordinator_that_is_missing_or_fails_or_is_replaced_holds_nobody_up()
 async fn adding_waits_for_the_previous_transaction_as_configured() {
     let pause = "add.partitions.to.txn.retry.backoff.ms";
     let patience = "add.partitions.to.txn.retry.backoff.max.ms";
-    // A busy machine makes fewer requests and takes longer, never the other way round.
+    // Under load the test sends fewer requests and takes longer, so the bounds allow for that.
     for (overrides, verify_only, requests, at_least_ms) in [
         (&[][..], true, 1..=1, 0),
         (&[], false, 2..=11, 100),
@@ -239,6 +247,7 @@ async fn adding_waits_for_the_previous_transaction_as_configured() {
     ] {
         let (verifier, brokers, _metadata) = verifier(&[1], overrides);
         brokers.0.lock().errors.insert(0, ErrorCode::ConcurrentTransactions);
+
         let began = Instant::now();
         assert_eq!(verify(&verifier, verify_only).await, ErrorCode::ConcurrentTransactions);
         let sent = brokers.0.lock().seen.len();
@@ -254,6 +263,7 @@ async fn verifying_can_be_switched_off_and_adding_cannot() {
     brokers.0.lock().errors.insert(0, ErrorCode::ProducerFenced);
     assert_eq!(verify(&verifier, true).await, ErrorCode::None);
     assert_eq!(verify(&verifier, false).await, ErrorCode::ProducerFenced);
+
     verifier.configure(&Config::from_overrides(&[]).unwrap().producers);
     assert_eq!(verify(&verifier, true).await, ErrorCode::ProducerFenced);
 }
@@ -266,6 +276,7 @@ async fn a_marker_follows_its_partitions_to_their_next_leaders() {
         sleep(MOMENT).await;
         metadata.send_replace(image("t", &[1, 2, 2]));
     };
+
     let (written, ()) =
         tokio::join!(timeout(LONG, markers.write(MARKER, of_t(&[0, 1, 2, 3, 4]))), elect_and_delete);
     assert_eq!(written, Ok(Ok(())));
@@ -281,6 +292,7 @@ async fn a_marker_without_its_own_epoch_is_not_resent_until_its_broker_is_fenced
         image.apply(&broker.into()).unwrap();
         metadata.send_replace(Arc::new(image));
     };
+
     let mut written = Box::pin(markers.write(Marker { transaction_version: 0, ..MARKER }, of_t(&[0, 1])));
     for (leaders, fenced) in
         [([SILENT, SILENT], false), ([SILENT, 1], false), ([1, 1], false), ([-1, 1], true)]
@@ -289,6 +301,7 @@ async fn a_marker_without_its_own_epoch_is_not_resent_until_its_broker_is_fenced
         assert!(timeout(MOMENT, &mut written).await.is_err());
         assert_eq!(brokers.0.lock().seen, [], "{leaders:?}");
     }
+
     publish(&[1, 1], true);
     assert_eq!(timeout(LONG, written).await, Ok(Ok(())));
 }
@@ -301,11 +314,13 @@ async fn a_marker_without_a_response_is_never_resent_in_the_same_generation() {
         let tokens = std::mem::take(&mut brokers.0.lock().tokens);
         tokens.iter().map(|token| token.map(|it| it.generation)).collect::<Vec<_>>()
     };
+
     brokers.0.lock().failures = 2;
     for _ in 0..2 {
         assert_eq!(markers.write(marker, of_t(&[0])).await, Ok(()));
     }
     assert_eq!(generations(), [0, 1, 2, 2].map(Some), "lost connections");
+
     for generation in 0..2 {
         let written = markers.write(marker, of_t(&[1]));
         let sent = async {
@@ -316,6 +331,7 @@ async fn a_marker_without_a_response_is_never_resent_in_the_same_generation() {
         tokio::select! { _ = written => panic!("the broker never responds"), () = sent => {} }
         assert_eq!(generations(), [Some(generation)], "cancelled writes");
     }
+
     assert_eq!(markers.write(MARKER, of_t(&[0])).await, Ok(()));
     assert_eq!(generations(), [None], "version 2 needs no token");
 }
@@ -327,8 +343,10 @@ async fn a_marker_is_repeated_until_it_is_fenced_or_nobody_waits() {
     assert!(timeout(MOMENT * 10, markers.write(MARKER, of_t(&[0]))).await.is_err());
     sleep(MOMENT).await;
     assert!((2..=10).contains(&std::mem::take(&mut brokers.0.lock().seen).len()));
+
     sleep(MOMENT * 6).await;
     assert_eq!(brokers.0.lock().seen, []);
+
     brokers.0.lock().errors.insert(0, ErrorCode::TransactionCoordinatorFenced);
     assert_eq!(markers.write(MARKER, of_t(&[0])).await, Err(Fenced));
 }

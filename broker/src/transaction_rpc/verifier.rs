@@ -1,4 +1,5 @@
-//! Asks a transaction's coordinator whether partitions belong to it, or has them added (KIP-890).
+//! Verifies with a transaction's coordinator that partitions belong to the transaction, or adds them
+//! (KIP-890).
 
 use std::collections::HashMap;
 use std::fmt;
@@ -24,10 +25,10 @@ use crate::config::Producers;
 use crate::replication::Connections;
 use crate::telemetry::Metrics;
 
-/// The first pause while the previous transaction ends. That takes no longer than a few replicated writes.
+/// The initial backoff while the previous transaction completes, which takes only a few replicated writes.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 
-/// Asks coordinators on behalf of the partitions that this broker leads.
+/// Sends AddPartitionsToTxn requests for the partitions that this broker leads.
 pub struct Verifier<C: Connect = Connections> {
     requests: Arc<InterBrokerSender<Question, C>>,
     images: Images,
@@ -43,7 +44,7 @@ impl<C: Connect> fmt::Debug for Verifier<C> {
     }
 }
 
-/// What is asked about one transaction.
+/// One transaction's entry in an AddPartitionsToTxn request.
 #[derive(Debug, Clone)]
 struct Question {
     transactional_id: Str,
@@ -54,7 +55,7 @@ struct Question {
 }
 
 impl<C: Connect> Verifier<C> {
-    /// Finds coordinators in the newest of the `images`.
+    /// Looks up coordinators in `images`.
     pub fn new(connections: C, images: Images, config: &Producers, metrics: Arc<Metrics>) -> Self {
         Self {
             requests: InterBrokerSender::new(connections),
@@ -66,24 +67,26 @@ impl<C: Connect> Verifier<C> {
         }
     }
 
-    /// Asks `handler` wherever the broker `node` is to be asked: that is this one.
+    /// Routes requests for this broker, `node`, directly to `handler`.
     pub fn serve_here(&self, node: i32, handler: Handler<AddPartitionsToTxnRequest>) {
         self.requests.serve_here(node, handler);
     }
 
-    /// Takes over what has changed while the broker runs.
+    /// Applies dynamic config changes.
     pub fn configure(&self, config: &Producers) {
         self.is_enabled.store(config.verifies_transactions, Ordering::Relaxed);
     }
 
-    /// Whether the coordinator is asked at all. Verifying can be switched off, adding cannot.
+    /// Whether a request to the coordinator is needed. Verification can be disabled, but adding partitions
+    /// cannot.
     pub fn asks(&self, verify_only: bool) -> bool {
         !verify_only || self.is_enabled.load(Ordering::Relaxed)
     }
 
-    /// One code for each partition, in their order: the coordinator's own, COORDINATOR_NOT_AVAILABLE if there
-    /// is none, or NETWORK_EXCEPTION if it did not answer. Without `verify_only` the partitions are added,
-    /// which is tried again for a while if the previous transaction has not ended yet.
+    /// Returns one error code per partition, in order: the coordinator's code, COORDINATOR_NOT_AVAILABLE if
+    /// there is no coordinator, or NETWORK_EXCEPTION if it did not respond. Without `verify_only` the
+    /// partitions are added, with retries for a limited time while the previous transaction is still
+    /// completing.
     pub async fn verify(
         &self,
         transactional_id: &Str,
@@ -95,6 +98,7 @@ impl<C: Connect> Verifier<C> {
         if partitions.is_empty() || !self.asks(verify_only) {
             return vec![ErrorCode::None; partitions.len()];
         }
+
         let transactional_id = transactional_id.clone();
         let question = Question { transactional_id, producer_id, producer_epoch, verify_only, partitions };
         let began = Instant::now();
@@ -107,6 +111,7 @@ impl<C: Connect> Verifier<C> {
                 self.metrics.verifications.done(began.elapsed(), failed);
                 return codes;
             }
+
             tokio::time::sleep(pause.min(left)).await;
             pause = (pause * 2).min(self.longest_pause);
         }
@@ -118,6 +123,7 @@ impl<C: Connect> Verifier<C> {
         let Some(node) = coordinator(&self.images.borrow(), id) else {
             return for_all(ErrorCode::CoordinatorNotAvailable);
         };
+
         tokio::select! {
             biased;
             codes = self.requests.ask(node, question.clone()) => {
@@ -169,6 +175,7 @@ impl BatchedRequest for Question {
                 }
             }
         }
+
         let of_all = Some(&response.error_code).filter(|code| **code != 0);
         let answer = |question: &Self| {
             let id = &question.transactional_id;

@@ -76,9 +76,9 @@ impl RequestMetrics {
         let took = now.saturating_duration_since(timing.arrived);
         let mut histograms = self.histograms.lock();
         let new = || Histograms { bytes: Histogram::new(now), micros: Histogram::new(now) };
-        let of_api = histograms.entry(request).or_insert_with(new);
-        of_api.bytes.add(timing.bytes as u64, now);
-        of_api.micros.add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), now);
+        let api = histograms.entry(request).or_insert_with(new);
+        api.bytes.add(timing.bytes as u64, now);
+        api.micros.add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), now);
     }
 
     pub(super) fn register(&self, registry: &mut Registry) {
@@ -114,17 +114,17 @@ impl Histogram {
     }
 
     /// The value that this `fraction` of all values does not exceed.
-    pub(super) fn quantile(&self, part: f64) -> f64 {
+    pub(super) fn quantile(&self, fraction: f64) -> f64 {
         let mut buckets = self.older.clone();
         for (bucket, count) in &self.newer {
             *buckets.entry(*bucket).or_default() += count;
         }
 
         let total: u64 = buckets.values().sum();
-        let mut left = part * total as f64;
+        let mut remaining = fraction * total as f64;
         for (bucket, count) in buckets {
-            left -= count as f64;
-            if left <= 0.0 {
+            remaining -= count as f64;
+            if remaining <= 0.0 {
                 return upper(bucket) as f64;
             }
         }
@@ -160,11 +160,11 @@ struct HistogramsCollector(Arc<Mutex<BTreeMap<&'static str, Histograms>>>);
 type Metric = (&'static str, &'static str, fn(&Histograms) -> &Histogram, f64);
 
 const METRICS: [Metric; 2] = [
-    ("requestbytes", "Request size in bytes", |of_api| &of_api.bytes, 1.0),
+    ("requestbytes", "Request size in bytes", |api| &api.bytes, 1.0),
     (
         "totaltimems",
         "Milliseconds from receiving a request to sending the last byte of its response",
-        |of_api| &of_api.micros,
+        |api| &api.micros,
         1000.0,
     ),
 ];
@@ -175,9 +175,9 @@ impl Collector for HistogramsCollector {
         for (name, help, histogram, unit) in METRICS {
             let name = format!("kafka_network_requestmetrics_{name}");
             let mut family = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
-            for (request, of_api) in histograms.iter() {
-                for (part, quantile) in QUANTILES {
-                    let metric = ConstGauge::new(histogram(of_api).quantile(part) / unit);
+            for (request, api) in histograms.iter() {
+                for (fraction, quantile) in QUANTILES {
+                    let metric = ConstGauge::new(histogram(api).quantile(fraction) / unit);
                     metric.encode(family.encode_family(&QuantileLabel { request, quantile })?)?;
                 }
             }
@@ -189,8 +189,8 @@ impl Collector for HistogramsCollector {
                 None,
                 MetricType::Gauge,
             )?;
-            for (request, of_api) in histograms.iter() {
-                let metric = ConstGauge::new(i64::try_from(histogram(of_api).count).unwrap_or(i64::MAX));
+            for (request, api) in histograms.iter() {
+                let metric = ConstGauge::new(i64::try_from(histogram(api).count).unwrap_or(i64::MAX));
                 metric.encode(family.encode_family(&RequestLabel { request })?)?;
             }
         }
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn quantiles_and_the_end_of_the_past() {
+    fn computes_quantiles_and_expires_old_windows() {
         let start = Instant::now();
         let mut histogram = Histogram::new(start);
         for ms in 1..=100 {
@@ -224,7 +224,7 @@ mod tests {
         for minute in 1..=2 {
             histogram.add(1, start + WINDOW * minute);
         }
-        assert!(histogram.quantile(0.99) < 2.0, "the old ones are forgotten");
+        assert!(histogram.quantile(0.99) < 2.0, "old values have expired");
         assert_eq!(histogram.count, 102);
     }
 }

@@ -44,14 +44,14 @@ pub struct TopicMetrics {
 impl TopicMetrics {
     /// Counts one partition of a produce request.
     pub fn produced(&self, topic: &str, outcome: Result<&Appended, ErrorCode>) {
-        let one = TopicLabel { topic: Some(topic.to_owned()) };
+        let topic_label = TopicLabel { topic: Some(topic.to_owned()) };
         let exists = !matches!(
             outcome,
             Err(ErrorCode::UnknownTopicOrPartition
                 | ErrorCode::UnknownTopicId
                 | ErrorCode::InvalidTopicException)
         );
-        let labels = [Some(&TopicLabel::ALL), Some(&one).filter(|_| exists)];
+        let labels = [Some(&TopicLabel::ALL), Some(&topic_label).filter(|_| exists)];
 
         for label in labels.into_iter().flatten() {
             self.produce_requests.get_or_create(label).inc();
@@ -77,22 +77,22 @@ impl TopicMetrics {
         partitions: impl Iterator<Item = &'a PartitionData>,
         is_follower: bool,
     ) {
-        let mut all = 0;
+        let mut total = 0;
         let mut failed = 0;
         let mut bytes = 0;
         for data in partitions {
-            all += 1;
+            total += 1;
             failed += u64::from(data.error_code != 0);
             bytes += data.records.as_ref().map_or(0, Records::len);
         }
 
-        let one = topic.map(|topic| TopicLabel { topic: Some(topic.to_owned()) });
-        for label in [Some(&TopicLabel::ALL), one.as_ref()].into_iter().flatten() {
-            self.fetch_requests.get_or_create(label).inc_by(all);
+        let topic_label = topic.map(|topic| TopicLabel { topic: Some(topic.to_owned()) });
+        for label in [Some(&TopicLabel::ALL), topic_label.as_ref()].into_iter().flatten() {
+            self.fetch_requests.get_or_create(label).inc_by(total);
             if failed > 0 {
                 self.failed_fetch_requests.get_or_create(label).inc_by(failed);
             }
-            if failed < all && !is_follower {
+            if failed < total && !is_follower {
                 self.bytes_out.get_or_create(label).inc_by(bytes as u64);
             }
         }

@@ -30,10 +30,10 @@ struct Times(Arc<Mutex<Option<Histogram>>>);
 
 impl VerificationMetrics {
     /// Records a verification. `failed` is the number of partitions that were not confirmed.
-    pub fn done(&self, took: Duration, failed: usize) {
+    pub fn done(&self, elapsed: Duration, failed: usize) {
         self.failures.inc_by(failed as u64);
         let now = Instant::now();
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let micros = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
         self.micros.0.lock().get_or_insert_with(|| Histogram::new(now)).add(micros, now);
     }
 
@@ -50,8 +50,8 @@ impl Collector for Times {
 
         let help = "Milliseconds that a transaction's first batch waited for verification by the coordinator";
         let mut family = encoder.encode_descriptor(TIME, help, None, MetricType::Gauge)?;
-        for (part, quantile) in QUANTILES {
-            let metric = ConstGauge::new(micros.quantile(part) / 1000.0);
+        for (fraction, quantile) in QUANTILES {
+            let metric = ConstGauge::new(micros.quantile(fraction) / 1000.0);
             metric.encode(family.encode_family(&[("quantile", quantile)])?)?;
         }
 

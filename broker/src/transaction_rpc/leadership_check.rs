@@ -53,14 +53,14 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
         let log = log.ok_or(ErrorCode::NotCoordinator)?;
 
         let all = join_all(log.partition.electable_replicas().into_iter().map(|id| self.hear(&log, id)));
-        let are_heard = tokio::select! {
+        let is_confirmed = tokio::select! {
             biased;
-            heard = timeout(CHECK_TIMEOUT, all) => heard.is_ok(),
+            result = timeout(CHECK_TIMEOUT, all) => result.is_ok(),
             () = self.hear_quorum(&log) => true,
         };
 
         match log.partition.leads_since(log.since.0) {
-            true if are_heard => Ok(()),
+            true if is_confirmed => Ok(()),
             true => Err(ErrorCode::CoordinatorNotAvailable),
             false => Err(ErrorCode::NotCoordinator),
         }
@@ -70,15 +70,16 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
     /// start.
     async fn hear_quorum(&self, log: &PartitionLog) {
         let name = log.partition.name();
-        let mut pause = PAUSE;
+        let mut backoff = PAUSE;
         loop {
-            sleep(pause).await;
+            sleep(backoff).await;
             let image = Box::pin(self.metadata.read()).await;
-            let epoch = image.and_then(|it| Some(it.partition(&name.topic, name.partition)?.leader_epoch));
+            let epoch =
+                image.and_then(|image| Some(image.partition(&name.topic, name.partition)?.leader_epoch));
             if epoch == Some(log.partition.leadership().epoch) {
                 return;
             }
-            pause = (pause * 2).min(CHECK_TIMEOUT / 10);
+            backoff = (backoff * 2).min(CHECK_TIMEOUT / 10);
         }
     }
 
@@ -86,14 +87,14 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
     async fn hear(&self, log: &PartitionLog, replica: i32) {
         let partition = &log.partition;
         let name = log.partition.name();
-        let question = || Question {
+        let query = || Question {
             topic: name.topic.clone(),
             index: name.partition,
             epoch: partition.leadership().epoch,
         };
 
         let confirms = async {
-            while self.replicas.ask(replica, question()).await != Some(true) {
+            while self.replicas.ask(replica, query()).await != Some(true) {
                 sleep(PAUSE).await;
             }
         };
@@ -135,11 +136,12 @@ impl BatchedRequest for Question {
 
     /// Sends `epoch + 1`. Only a replica that has the partition and has not reached that epoch returns
     /// UNKNOWN_LEADER_EPOCH.
-    fn request(questions: &[Self]) -> OffsetForLeaderEpochRequest {
+    fn request(queries: &[Self]) -> OffsetForLeaderEpochRequest {
         let mut topics = BTreeMap::<_, BTreeMap<_, _>>::new();
-        for it in questions {
-            let lowest = topics.entry(it.topic.clone()).or_default().entry(it.index).or_insert(it.epoch);
-            *lowest = it.epoch.min(*lowest);
+        for query in queries {
+            let lowest =
+                topics.entry(query.topic.clone()).or_default().entry(query.index).or_insert(query.epoch);
+            *lowest = query.epoch.min(*lowest);
         }
 
         let row = |(partition, epoch): (i32, i32)| OffsetForLeaderPartition {
@@ -156,11 +158,12 @@ impl BatchedRequest for Question {
         OffsetForLeaderEpochRequest { topics: topics.into_iter().map(topic).collect(), ..Default::default() }
     }
 
-    fn answers(questions: &[Self], response: &OffsetForLeaderEpochResponse) -> Vec<bool> {
-        let rows = response.topics.iter().flat_map(|it| it.partitions.iter().map(|row| (&it.topic, row)));
+    fn answers(queries: &[Self], response: &OffsetForLeaderEpochResponse) -> Vec<bool> {
+        let rows =
+            response.topics.iter().flat_map(|topic| topic.partitions.iter().map(|row| (&topic.topic, row)));
         let behind = rows.filter(|(_, row)| row.error_code == ErrorCode::UnknownLeaderEpoch.code());
         let behind: HashSet<_> = behind.map(|(topic, row)| (topic, row.partition)).collect();
-        questions.iter().map(|it| behind.contains(&(&it.topic, it.index))).collect()
+        queries.iter().map(|query| behind.contains(&(&query.topic, query.index))).collect()
     }
 }
 
@@ -177,9 +180,9 @@ mod tests {
     }
 
     #[test]
-    fn questions_about_one_partition_share_the_row_that_is_hardest_to_confirm() {
+    fn queries_for_one_partition_share_a_row_with_the_lowest_epoch() {
         let request = Question::request(&[about(0, 5), about(1, 9), about(0, 4), about(0, 6)]);
-        let rows = request.topics.iter().flat_map(|it| &it.partitions);
+        let rows = request.topics.iter().flat_map(|topic| &topic.partitions);
         let rows: Vec<_> = rows.map(|row| (row.partition, row.current_leader_epoch)).collect();
         assert_eq!(rows, [(0, 5), (1, 10)]);
     }
@@ -192,12 +195,12 @@ mod tests {
             error_code: error.code(),
             ..Default::default()
         };
-        let told = [UnknownLeaderEpoch, ErrorCode::None, NotLeaderOrFollower, FencedLeaderEpoch];
-        let partitions = (0..).zip(told).map(row).collect();
+        let errors = [UnknownLeaderEpoch, ErrorCode::None, NotLeaderOrFollower, FencedLeaderEpoch];
+        let partitions = (0..).zip(errors).map(row).collect();
         let topics = vec![OffsetForLeaderTopicResult { topic: "t".into(), partitions, ..Default::default() }];
         let response = OffsetForLeaderEpochResponse { topics, ..Default::default() };
 
-        let questions = [0, 1, 2, 3, 4, 0].map(|index| about(index, 1));
-        assert_eq!(Question::answers(&questions, &response), [true, false, false, false, false, true]);
+        let queries = [0, 1, 2, 3, 4, 0].map(|index| about(index, 1));
+        assert_eq!(Question::answers(&queries, &response), [true, false, false, false, false, true]);
     }
 }

@@ -66,12 +66,12 @@ impl MarkerWorld {
         let topic_id = TOPIC_ID;
         image.apply(&TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into()).unwrap();
 
-        for (partition_id, it) in (0..).zip(&self.partitions) {
+        for (partition_id, partition) in (0..).zip(&self.partitions) {
             let record = PartitionRecord {
                 partition_id,
                 topic_id,
-                leader: i32::try_from(it.leader).unwrap(),
-                leader_epoch: it.leader_epoch,
+                leader: i32::try_from(partition.leader).unwrap(),
+                leader_epoch: partition.leader_epoch,
                 replicas: vec![0, 1, 2],
                 isr: vec![0, 1, 2],
                 ..Default::default()
@@ -84,7 +84,7 @@ impl MarkerWorld {
     /// Delivers a marker to one partition on `node`. Its coordinator epoch carries the transaction's number.
     fn append(&mut self, node: usize, marker: &WritableTxnMarker, index: i32) -> ErrorCode {
         let topic = &marker.topics[0];
-        let position = topic.partition_indexes.iter().position(|it| *it == index).unwrap();
+        let position = topic.partition_indexes.iter().position(|other| *other == index).unwrap();
         let token = MarkerToken::decode(topic).unwrap()[position];
         let partition = &mut self.partitions[usize::try_from(index).unwrap()];
         let token = match self.ignored {
@@ -139,8 +139,10 @@ impl Peer for FaultyLink {
         let response = tokio::spawn(async move {
             sleep(delay).await;
             let markers = request.markers.clone();
-            let of = |producer| markers.iter().find(|it| it.producer_id == producer).unwrap();
-            marked(request, &mut |producer, index| world.lock().append(node, of(producer), index).code())
+            let marker_of = |producer| markers.iter().find(|marker| marker.producer_id == producer).unwrap();
+            marked(request, &mut |producer, index| {
+                world.lock().append(node, marker_of(producer), index).code()
+            })
         });
 
         let response = timeout(wait, response).await.map_err(|_| PeerError("no response".into()))?.unwrap();
@@ -190,7 +192,9 @@ async fn run_transactions(world: &SharedWorld, markers: &Markers<SharedWorld>, p
         let written = timeout(Duration::from_hours(1), markers.write(marker, partitions)).await;
 
         let mut world = world.0.lock();
-        if written != Ok(Ok(())) || world.partitions.iter().any(|it| it.open.contains_key(&producer_id)) {
+        if written != Ok(Ok(()))
+            || world.partitions.iter().any(|partition| partition.open.contains_key(&producer_id))
+        {
             world.violations.push(format!("transaction {number} is still open: {written:?}"));
         }
     }

@@ -91,29 +91,29 @@ impl<C: Connect> Markers<C> {
     /// # Errors
     /// A partition permanently rejected the marker. Other partitions may have written it.
     pub async fn write(&self, marker: Marker, mut partitions: Vec<(Str, i32)>) -> Result<(), Fenced> {
-        let mut pause = FIRST_PAUSE;
-        let mut quiet_since = Instant::now();
+        let mut backoff = FIRST_PAUSE;
+        let mut last_warning = Instant::now();
         loop {
             let image = Arc::clone(&self.images.borrow());
-            let (led, mut lacking) = route(&image, partitions);
+            let (led, mut pending) = route(&image, partitions);
             let deliveries = led.into_iter().map(|(node, led)| self.deliver(&image, node, marker, led));
-            lacking.extend(try_join_all(deliveries).await?.into_iter().flatten());
+            pending.extend(try_join_all(deliveries).await?.into_iter().flatten());
             let Some(((topic, partition), error)) =
-                lacking.first().filter(|_| is_enforced(Invariant::RepeatMarkers))
+                pending.first().filter(|_| is_enforced(Invariant::RepeatMarkers))
             else {
                 return Ok(());
             };
 
-            if quiet_since.elapsed() >= LATE {
+            if last_warning.elapsed() >= LATE {
                 warn!(producer = marker.producer_id, %topic, partition, %error,
                     "failed to write a transaction marker; still retrying. The transaction cannot complete \
                      until then: check the partition's leader and ISR");
-                quiet_since = Instant::now();
+                last_warning = Instant::now();
             }
 
-            partitions = lacking.into_iter().map(|(partition, _)| partition).collect();
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            partitions = pending.into_iter().map(|(partition, _)| partition).collect();
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(LONGEST_PAUSE);
         }
     }
 
@@ -165,38 +165,39 @@ fn can_abandon(image: &MetadataImage, node: i32, marker: Marker, partitions: &[(
     }
 
     let has_moved = |(topic, index): &(Str, i32)| {
-        image.partition(topic, *index).is_none_or(|it| it.leader >= 0 && it.leader != node)
+        image.partition(topic, *index).is_none_or(|state| state.leader >= 0 && state.leader != node)
     };
-    partitions.iter().all(has_moved) && image.cluster.brokers.get(&node).is_none_or(|it| !it.is_active())
+    partitions.iter().all(has_moved)
+        && image.cluster.brokers.get(&node).is_none_or(|broker| !broker.is_active())
 }
 
 /// The partitions by their leader, and those without one. Deleted partitions are in neither.
 fn route(image: &MetadataImage, partitions: Vec<(Str, i32)>) -> (ByLeader, Vec<Lacking>) {
-    let mut led = ByLeader::new();
+    let mut by_leader = ByLeader::new();
     let mut leaderless = Vec::new();
     for (topic, index) in partitions {
         match image.partition(&topic, index).map(|partition| partition.leader) {
             None if is_enforced(Invariant::SkipDeleted) => {}
             None | Some(..0) => leaderless.push(((topic, index), ErrorCode::LeaderNotAvailable)),
-            Some(node) => led.entry(node).or_default().push((topic, index)),
+            Some(node) => by_leader.entry(node).or_default().push((topic, index)),
         }
     }
-    (led, leaderless)
+    (by_leader, leaderless)
 }
 
 /// The partitions to retry. Unexpected errors count as retriable, because giving up would leave the
 /// transaction open forever.
 fn still_lacking(partitions: Vec<(Str, i32)>, codes: Vec<ErrorCode>) -> Result<Vec<Lacking>, Fenced> {
-    let mut lacking = Vec::new();
+    let mut pending = Vec::new();
     for (partition, code) in partitions.into_iter().zip(codes) {
         match code {
             // A log that does not support markers cannot contain transactional records either.
             ErrorCode::None | ErrorCode::UnsupportedForMessageFormat | ErrorCode::UnsupportedVersion => {}
             ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => return Err(Fenced),
-            other => lacking.push((partition, other)),
+            other => pending.push((partition, other)),
         }
     }
-    Ok(lacking)
+    Ok(pending)
 }
 
 impl Delivery {
@@ -249,11 +250,11 @@ impl BatchedRequest for Delivery {
             }
         }
 
-        let answer = |Self { marker, partitions, .. }: &Self| {
+        let result_for = |Self { marker, partitions, .. }: &Self| {
             let code = |(topic, index): &(Str, i32)| told(codes.get(&(marker.producer_id, topic, *index)));
             partitions.iter().map(code).collect()
         };
-        deliveries.iter().map(answer).collect()
+        deliveries.iter().map(result_for).collect()
     }
 }
 
@@ -262,19 +263,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_outdated_epochs_end_the_repeating() {
-        let lacking = |code| still_lacking(vec![("t".into(), 0)], vec![code]).map(|lacking| lacking.len());
+    fn retries_every_failure_except_fencing() {
+        let lacking = |code| still_lacking(vec![("t".into(), 0)], vec![code]).map(|pending| pending.len());
         for done in [ErrorCode::None, ErrorCode::UnsupportedForMessageFormat, ErrorCode::UnsupportedVersion] {
             assert_eq!(lacking(done), Ok(0), "{done}");
         }
 
-        for again in [
+        for retriable in [
             ErrorCode::UnknownTopicOrPartition,
             ErrorCode::NotEnoughReplicasAfterAppend,
             ErrorCode::KafkaStorageError,
             ErrorCode::ClusterAuthorizationFailed,
         ] {
-            assert_eq!(lacking(again), Ok(1), "{again}");
+            assert_eq!(lacking(retriable), Ok(1), "{retriable}");
         }
 
         for outdated in [ErrorCode::InvalidProducerEpoch, ErrorCode::TransactionCoordinatorFenced] {

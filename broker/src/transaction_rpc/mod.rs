@@ -29,11 +29,11 @@ use ottla_wire::Str;
 
 /// Groups partitions by topic, in order of first appearance.
 fn by_topic(partitions: &[(Str, i32)]) -> Vec<(Str, Vec<i32>)> {
-    let mut places = HashMap::new();
+    let mut positions = HashMap::new();
     let mut topics: Vec<(Str, Vec<i32>)> = Vec::new();
     for (topic, index) in partitions {
-        let place = *places.entry(topic).or_insert(topics.len());
-        match topics.get_mut(place) {
+        let position = *positions.entry(topic).or_insert(topics.len());
+        match topics.get_mut(position) {
             Some((_, indexes)) => indexes.push(*index),
             None => topics.push((topic.clone(), vec![*index])),
         }

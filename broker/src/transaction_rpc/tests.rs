@@ -70,7 +70,8 @@ impl Peer for Link {
         let request = encode_to_bytes(&build(version), version).unwrap();
         if R::KEY == ApiKey::WriteTxnMarkers {
             let sent: WriteTxnMarkersRequest = decode_exact(request.clone(), version).unwrap();
-            let tokens = sent.markers.iter().map(|it| MarkerToken::decode(&it.topics[0]).unwrap().pop());
+            let tokens =
+                sent.markers.iter().map(|marker| MarkerToken::decode(&marker.topics[0]).unwrap().pop());
             self.1.0.lock().tokens.extend(tokens);
         }
 
@@ -130,13 +131,13 @@ fn added(
     code: &mut impl FnMut(i64, i32) -> i16,
 ) -> AddPartitionsToTxnResponse {
     let mut response = AddPartitionsToTxnResponse::default();
-    for asked in request.transactions {
+    for transaction in request.transactions {
         let mut result =
-            AddPartitionsToTxnResult { transactional_id: asked.transactional_id, ..Default::default() };
-        for topic in asked.topics {
+            AddPartitionsToTxnResult { transactional_id: transaction.transactional_id, ..Default::default() };
+        for topic in transaction.topics {
             let row = |partition_index| AddPartitionsToTxnPartitionResult {
                 partition_index,
-                partition_error_code: code(asked.producer_id, partition_index),
+                partition_error_code: code(transaction.producer_id, partition_index),
                 ..Default::default()
             };
             let results_by_partition = topic.partitions.into_iter().rev().map(row).collect();
@@ -191,21 +192,21 @@ async fn verify(verifier: &Verifier<Brokers>, verify_only: bool) -> ErrorCode {
 }
 
 #[tokio::test]
-async fn questions_gather_by_coordinator_and_each_gets_its_own_codes() {
+async fn verifications_are_batched_by_coordinator_with_separate_results() {
     let (verifier, brokers, _metadata) = verifier(&[1, 2], &[]);
     brokers.0.lock().errors.insert(5, ErrorCode::TransactionAbortable);
 
     // Java's hash of "b" and "d" is even, that of "a" is odd.
-    let asked = [("b", 1, vec![5, 6]), ("b", 2, vec![6]), ("d", 3, vec![5]), ("a", 4, vec![6])];
+    let requests = [("b", 1, vec![5, 6]), ("b", 2, vec![6]), ("d", 3, vec![5]), ("a", 4, vec![6])];
     let verifier = &verifier;
-    let ask = |(id, producer, indexes): (&'static str, i64, Vec<i32>)| async move {
+    let send = |(id, producer, indexes): (&'static str, i64, Vec<i32>)| async move {
         verifier.verify(&id.into(), producer, 0, true, of_t(&indexes)).await
     };
 
     let none = ErrorCode::None;
     let abortable = ErrorCode::TransactionAbortable;
     assert_eq!(
-        join_all(asked.map(ask)).await,
+        join_all(requests.map(send)).await,
         [vec![abortable, none], vec![none], vec![abortable], vec![none]]
     );
 
@@ -215,7 +216,7 @@ async fn questions_gather_by_coordinator_and_each_gets_its_own_codes() {
 }
 
 #[tokio::test]
-async fn a_coordinator_that_is_missing_or_fails_or_is_replaced_holds_nobody_up() {
+async fn verification_does_not_hang_on_a_missing_failing_or_replaced_coordinator() {
     let (verifier, brokers, metadata) = verifier(&[-1], &[]);
     assert_eq!(verify(&verifier, true).await, ErrorCode::CoordinatorNotAvailable);
 
@@ -235,23 +236,23 @@ async fn a_coordinator_that_is_missing_or_fails_or_is_replaced_holds_nobody_up()
 
 #[tokio::test]
 async fn adding_waits_for_the_previous_transaction_as_configured() {
-    let pause = "add.partitions.to.txn.retry.backoff.ms";
-    let patience = "add.partitions.to.txn.retry.backoff.max.ms";
+    let backoff = "add.partitions.to.txn.retry.backoff.ms";
+    let max_backoff = "add.partitions.to.txn.retry.backoff.max.ms";
     // Under load the test sends fewer requests and takes longer, so the bounds allow for that.
     for (overrides, verify_only, requests, at_least_ms) in [
         (&[][..], true, 1..=1, 0),
         (&[], false, 2..=11, 100),
-        (&[(patience, "0")], false, 1..=1, 0),
-        (&[(patience, "500")], false, 2..=31, 500),
-        (&[(patience, "500"), (pause, "1")], false, 32..=502, 500),
+        (&[(max_backoff, "0")], false, 1..=1, 0),
+        (&[(max_backoff, "500")], false, 2..=31, 500),
+        (&[(max_backoff, "500"), (backoff, "1")], false, 32..=502, 500),
     ] {
         let (verifier, brokers, _metadata) = verifier(&[1], overrides);
         brokers.0.lock().errors.insert(0, ErrorCode::ConcurrentTransactions);
 
-        let began = Instant::now();
+        let start = Instant::now();
         assert_eq!(verify(&verifier, verify_only).await, ErrorCode::ConcurrentTransactions);
         let sent = brokers.0.lock().seen.len();
-        let took = began.elapsed().as_millis();
+        let took = start.elapsed().as_millis();
         assert!(requests.contains(&sent) && took >= at_least_ms, "{overrides:?}: {sent} in {took} ms");
     }
 }
@@ -312,7 +313,7 @@ async fn a_marker_without_a_response_is_never_resent_in_the_same_generation() {
     let marker = Marker { transaction_version: 0, ..MARKER };
     let generations = || {
         let tokens = std::mem::take(&mut brokers.0.lock().tokens);
-        tokens.iter().map(|token| token.map(|it| it.generation)).collect::<Vec<_>>()
+        tokens.iter().map(|token| token.map(|token| token.generation)).collect::<Vec<_>>()
     };
 
     brokers.0.lock().failures = 2;
@@ -337,7 +338,7 @@ async fn a_marker_without_a_response_is_never_resent_in_the_same_generation() {
 }
 
 #[tokio::test]
-async fn a_marker_is_repeated_until_it_is_fenced_or_nobody_waits() {
+async fn a_marker_is_retried_until_fenced_or_canceled() {
     let (markers, brokers, _metadata) = markers(&[1]);
     brokers.0.lock().errors.insert(0, ErrorCode::NotEnoughReplicas);
     assert!(timeout(MOMENT * 10, markers.write(MARKER, of_t(&[0]))).await.is_err());

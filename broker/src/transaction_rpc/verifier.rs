@@ -100,33 +100,33 @@ impl<C: Connect> Verifier<C> {
         }
 
         let transactional_id = transactional_id.clone();
-        let question = Question { transactional_id, producer_id, producer_epoch, verify_only, partitions };
-        let began = Instant::now();
-        let mut pause = FIRST_PAUSE;
+        let item = Question { transactional_id, producer_id, producer_epoch, verify_only, partitions };
+        let start = Instant::now();
+        let mut backoff = FIRST_PAUSE;
         loop {
-            let codes = self.ask(&question).await;
-            let left = self.patience.saturating_sub(began.elapsed());
-            if verify_only || left.is_zero() || !codes.contains(&ErrorCode::ConcurrentTransactions) {
+            let codes = self.ask(&item).await;
+            let remaining = self.patience.saturating_sub(start.elapsed());
+            if verify_only || remaining.is_zero() || !codes.contains(&ErrorCode::ConcurrentTransactions) {
                 let failed = codes.iter().filter(|code| **code != ErrorCode::None).count();
-                self.metrics.verifications.done(began.elapsed(), failed);
+                self.metrics.verifications.done(start.elapsed(), failed);
                 return codes;
             }
 
-            tokio::time::sleep(pause.min(left)).await;
-            pause = (pause * 2).min(self.longest_pause);
+            tokio::time::sleep(backoff.min(remaining)).await;
+            backoff = (backoff * 2).min(self.longest_pause);
         }
     }
 
-    async fn ask(&self, question: &Question) -> Vec<ErrorCode> {
-        let for_all = |code| vec![code; question.partitions.len()];
-        let id = &question.transactional_id;
+    async fn ask(&self, item: &Question) -> Vec<ErrorCode> {
+        let for_all = |code| vec![code; item.partitions.len()];
+        let id = &item.transactional_id;
         let Some(node) = coordinator(&self.images.borrow(), id) else {
             return for_all(ErrorCode::CoordinatorNotAvailable);
         };
 
         tokio::select! {
             biased;
-            codes = self.requests.ask(node, question.clone()) => {
+            codes = self.requests.ask(node, item.clone()) => {
                 codes.unwrap_or_else(|| for_all(ErrorCode::NetworkException))
             }
             () = until(&self.images, |image| coordinator(image, id) != Some(node)) => {
@@ -151,21 +151,21 @@ impl BatchedRequest for Question {
         self.transactional_id.clone()
     }
 
-    fn request(questions: &[Self]) -> AddPartitionsToTxnRequest {
+    fn request(items: &[Self]) -> AddPartitionsToTxnRequest {
         let topic = |(name, partitions)| AddPartitionsToTxnTopic { name, partitions, ..Default::default() };
-        let transaction = |question: &Self| AddPartitionsToTxnTransaction {
-            transactional_id: question.transactional_id.clone(),
-            producer_id: question.producer_id,
-            producer_epoch: question.producer_epoch,
-            verify_only: question.verify_only,
-            topics: by_topic(&question.partitions).into_iter().map(topic).collect(),
+        let transaction = |item: &Self| AddPartitionsToTxnTransaction {
+            transactional_id: item.transactional_id.clone(),
+            producer_id: item.producer_id,
+            producer_epoch: item.producer_epoch,
+            verify_only: item.verify_only,
+            topics: by_topic(&item.partitions).into_iter().map(topic).collect(),
             ..Default::default()
         };
-        let transactions = questions.iter().map(transaction).collect();
+        let transactions = items.iter().map(transaction).collect();
         AddPartitionsToTxnRequest { transactions, ..Default::default() }
     }
 
-    fn answers(questions: &[Self], response: &AddPartitionsToTxnResponse) -> Vec<Vec<ErrorCode>> {
+    fn answers(items: &[Self], response: &AddPartitionsToTxnResponse) -> Vec<Vec<ErrorCode>> {
         let mut codes = HashMap::new();
         for transaction in &response.results_by_transaction {
             for topic in &transaction.topic_results {
@@ -176,12 +176,14 @@ impl BatchedRequest for Question {
             }
         }
 
-        let of_all = Some(&response.error_code).filter(|code| **code != 0);
-        let answer = |question: &Self| {
-            let id = &question.transactional_id;
-            let code = |(topic, index): &(Str, i32)| told(of_all.or_else(|| codes.get(&(id, topic, *index))));
-            question.partitions.iter().map(code).collect()
+        let top_level_error = Some(&response.error_code).filter(|code| **code != 0);
+        let result_for = |item: &Self| {
+            let id = &item.transactional_id;
+            let code = |(topic, index): &(Str, i32)| {
+                told(top_level_error.or_else(|| codes.get(&(id, topic, *index))))
+            };
+            item.partitions.iter().map(code).collect()
         };
-        questions.iter().map(answer).collect()
+        items.iter().map(result_for).collect()
     }
 }

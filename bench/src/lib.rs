@@ -6,11 +6,11 @@
 //! other modules do the I/O.
 
 pub mod cgroup;
+pub mod checker;
 pub mod client;
 pub mod compare;
 pub mod connection;
 pub mod floor;
-pub mod judge;
 pub mod load;
 pub mod plot;
 pub mod record;

@@ -11,8 +11,8 @@ use ottla_wire::{ErrorCode, Str};
 
 use crate::common::pair::Pair;
 use crate::common::{Client, batch, node_on};
-use crate::keys::topic::{alter, until};
-use crate::moves::{alter as move_to, log_dirs, other, path, until_moved};
+use crate::configs::topic::{alter, until};
+use crate::log_dir_moves::{alter as move_to, log_dirs, other, path, until_moved};
 
 const KEY: &str = "cordoned.log.dirs";
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::{Client, TEST_TIMEOUT, batch, node_on};
-use crate::keys::topic::alter_topic;
+use crate::configs::topic::alter_topic;
 use ottla_broker::node::Node;
 use ottla_log::testing::FaultyDisk;
 use ottla_quorum::MetadataImage;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::common::{
     Client, TestNode, batch, fetch_request, now_ms, only_partition, produce_request, values,
 };
-use crate::keys::topic::alter;
+use crate::configs::topic::alter;
 use crate::metrics::scrape;
 use ottla_broker::transaction_rpc::{Fenced, MarkerToken};
 use ottla_common::transaction::Marker;

@@ -10,8 +10,8 @@ use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePa
 
 use crate::common::pair::Pair;
 use crate::common::{TEST_TIMEOUT, TestNode, batch, values};
+use crate::configs::topic::until;
 use crate::groups::{commit, ready};
-use crate::keys::topic::until;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use ottla_wire::messages::ProduceRequest;
 use tokio::io::AsyncWriteExt as _;
 
-use crate::budgets::{USED, until};
 use crate::common::{TestNode, batch, only_partition, produce_request};
+use crate::memory_limits::{USED, until};
 
 const SENDERS: usize = 100;
 /// Holds about 40 of the requests.

@@ -67,7 +67,7 @@ def judged(verb, found):
     raise AssertionError("the object is never left alone")
 
 
-@pytest.mark.full  # the fast tier checks most of these rows in operator/src/crd/tests/wrong_specs.rs
+@pytest.mark.full  # the fast tier checks most of these rows in operator/src/crd/tests/invalid_specs.rs
 @pytest.mark.warns("InvalidSpec", "StorageClassNotFound", "ReferenceNotFound", "ClusterNotFound")
 def test_let_in_and_told():
     """All at once: nearly none of them makes a pod."""

@@ -31,7 +31,7 @@ enum Command {
     /// Measure a cluster that syncs to disk before it acknowledges, with normal and delayed syncs
     Durable(compare::durable::Options),
     /// Measure the overhead of TLS, SCRAM and ACLs
-    Closed(compare::closed::Options),
+    Closed(compare::security::Options),
     /// Measure groups and transactions
     Coordinators(compare::coordinators::Options),
     /// Measure a node with many partitions
@@ -63,7 +63,7 @@ fn main() -> ExitCode {
         Command::Peak(options) => compare::peak::run(&options),
         Command::Floor(options) => floor::run(options),
         Command::Durable(options) => compare::durable::run(&options).map(|table| print!("{table}")),
-        Command::Closed(options) => compare::closed::run(&options).map(|table| print!("{table}")),
+        Command::Closed(options) => compare::security::run(&options).map(|table| print!("{table}")),
         Command::Coordinators(options) => compare::coordinators::run(&options).map(|table| print!("{table}")),
         Command::Partitions(options) => compare::partitions::run(&options).map(|results| print!("{results}")),
         Command::Metadata(options) => compare::metadata::run(&options).map(|table| print!("{table}")),

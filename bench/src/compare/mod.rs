@@ -1,7 +1,6 @@
 //! Benchmarks Apache Kafka and Ottla alternately under the same load.
 
 pub mod backup;
-pub mod closed;
 mod cluster;
 pub mod coordinators;
 pub mod durable;
@@ -16,6 +15,7 @@ mod phase;
 pub mod production;
 mod results;
 pub(crate) mod scratch;
+pub mod security;
 mod store;
 pub mod tiering;
 

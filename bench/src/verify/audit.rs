@@ -7,8 +7,8 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::Message as _;
 
 use super::Load;
+use crate::checker::LogRecord;
 use crate::client::{Complaints, assign, watermarks};
-use crate::judge::LogRecord;
 use crate::record;
 
 /// Tracks the progress of reading the log.

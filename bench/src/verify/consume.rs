@@ -12,8 +12,8 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::message::{BorrowedMessage, Message as _};
 
 use super::Load;
+use crate::checker::Deliveries;
 use crate::client::Complaints;
-use crate::judge::Deliveries;
 use crate::record;
 
 /// A consumer that receives nothing for this long is replaced.

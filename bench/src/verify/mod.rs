@@ -17,8 +17,8 @@ use self::audit::Audit;
 use self::consume::Group;
 use self::produce::RunningProducer;
 pub use self::report::Summary;
+use crate::checker::Judge;
 use crate::client::{Target, Topic, watermarks};
-use crate::judge::Judge;
 use crate::schedule::Schedule;
 use crate::series::Series;
 

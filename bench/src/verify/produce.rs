@@ -17,8 +17,8 @@ use rdkafka::statistics::Statistics;
 use rdkafka::types::RDKafkaErrorCode;
 
 use super::{Load, seconds};
+use crate::checker::Ledger;
 use crate::client::Complaints;
-use crate::judge::Ledger;
 use crate::record::{self, Random, RecordId};
 
 pub(super) struct RunningProducer {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use serde::Serialize;
 
 use super::Load;
-use crate::judge::Verdict;
+use crate::checker::Verdict;
 use crate::plot::{self, Line, Panel};
 use crate::series::{LongestGaps, Percentiles, Row};
 

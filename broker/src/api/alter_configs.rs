@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_controller::{TopicError, refused_replacement};
+use ottla_controller::{TopicError, alter_configs_result};
 use ottla_wire::messages::alter_configs_request::AlterConfigsResource;
 use ottla_wire::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
@@ -21,7 +21,7 @@ pub async fn handle(
     let mut rejections = Vec::new();
     for resource in &request.resources {
         let error = own_refusal(&broker.node, context, resource).await;
-        rejections.push(error.map(|error| refused_replacement(resource, Some(&error))));
+        rejections.push(error.map(|error| alter_configs_result(resource, Some(&error))));
     }
     if rejections.iter().all(Option::is_none) {
         return forward::handle(broker, context, request).await;
@@ -61,7 +61,7 @@ pub(crate) async fn decide(
         let id = (resource.resource_type, &*resource.resource_name);
         let configs = resource.configs.iter().map(|config| (&config.name, &config.value));
         let failure = refusal(node, context, id, configs).await;
-        rejections.push(failure.map(|error| refused_replacement(resource, Some(&error))));
+        rejections.push(failure.map(|error| alter_configs_result(resource, Some(&error))));
     }
 
     let results = |(resource, rejection): (&AlterConfigsResource, &Option<_>)| {

@@ -1,6 +1,6 @@
 //! AlterPartitionReassignments (45): the active controller moves replicas to other brokers (KIP-455).
 
-use ottla_controller::{TopicError, refused};
+use ottla_controller::{TopicError, error_responses};
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
@@ -20,5 +20,5 @@ pub(crate) async fn decide(
 
     let code = ErrorCode::ClusterAuthorizationFailed;
     let error = TopicError::from(code);
-    refused::alter_partition_reassignments(&request, &error)
+    error_responses::alter_partition_reassignments(&request, &error)
 }

@@ -5,7 +5,7 @@
 use std::pin::pin;
 
 use futures::future::BoxFuture;
-use ottla_controller::{TopicError, refused};
+use ottla_controller::{TopicError, error_responses};
 use ottla_wire::messages::{
     AddRaftVoterRequest, AlterClientQuotasRequest, AlterConfigsRequest, AlterPartitionReassignmentsRequest,
     AlterUserScramCredentialsRequest, CreateAclsRequest, CreateDelegationTokenRequest,
@@ -87,27 +87,27 @@ macro_rules! controller_apis {
 controller_apis! {
     CreateTopics: CreateTopicsRequest changes {
         handler: create_topics::decide,
-        on_error: refused::create_topics,
+        on_error: error_responses::create_topics,
         codes: |response| response.topics.iter().map(|topic| topic.error_code),
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     DeleteTopics: DeleteTopicsRequest changes {
         handler: delete_topics::decide,
-        on_error: refused::delete_topics,
+        on_error: error_responses::delete_topics,
         codes: |response| response.responses.iter().map(|topic| topic.error_code),
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     AlterConfigs: AlterConfigsRequest changes {
         handler: alter_configs::decide,
-        on_error: refused::alter_configs,
+        on_error: error_responses::alter_configs,
         codes: |response| response.responses.iter().map(|resource| resource.error_code),
         throttle: throttle_time_ms,
     }
     CreatePartitions: CreatePartitionsRequest changes {
         handler: create_partitions::decide,
-        on_error: refused::create_partitions,
+        on_error: error_responses::create_partitions,
         codes: |response| response.results.iter().map(|topic| topic.error_code),
         timeout: timeout_ms,
         throttle: throttle_time_ms,
@@ -121,13 +121,13 @@ controller_apis! {
     }
     IncrementalAlterConfigs: IncrementalAlterConfigsRequest changes {
         handler: incremental_alter_configs::decide,
-        on_error: refused::incremental_alter_configs,
+        on_error: error_responses::incremental_alter_configs,
         codes: |response| response.responses.iter().map(|resource| resource.error_code),
         throttle: throttle_time_ms,
     }
     AlterPartitionReassignments: AlterPartitionReassignmentsRequest changes {
         handler: alter_partition_reassignments::decide,
-        on_error: refused::alter_partition_reassignments,
+        on_error: error_responses::alter_partition_reassignments,
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,
@@ -141,7 +141,7 @@ controller_apis! {
     }
     AlterClientQuotas: AlterClientQuotasRequest changes {
         handler: alter_client_quotas::decide,
-        on_error: refused::alter_client_quotas,
+        on_error: error_responses::alter_client_quotas,
         codes: |response| response.entries.iter().map(|entry| entry.error_code),
         throttle: throttle_time_ms,
     }
@@ -188,7 +188,7 @@ controller_apis! {
     }
     UpdateFeatures: UpdateFeaturesRequest changes {
         handler: update_features::decide,
-        on_error: |_: &_, error: &TopicError| refused::update_features(error),
+        on_error: |_: &_, error: &TopicError| error_responses::update_features(error),
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,

@@ -13,7 +13,7 @@ use ottla_wire::messages::describe_groups_response::{
 use ottla_wire::{ErrorCode, Str};
 
 use super::operations::of_group;
-use super::{RequestContext, repeats};
+use super::{RequestContext, duplicates};
 use crate::broker::Broker;
 
 /// From this version on, an unknown group is an error. Older versions describe it as dead.
@@ -25,7 +25,7 @@ pub async fn handle(
     context: &RequestContext,
     mut request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    repeats::bound(&mut request.groups, |group| Some(group.clone()));
+    duplicates::bound(&mut request.groups, |group| Some(group.clone()));
     let described = request.groups.iter().map(|group| describe(broker, context, group));
     let mut groups = join_all(described).await;
 

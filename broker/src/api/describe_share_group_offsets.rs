@@ -22,7 +22,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::modern_groups::admit;
 use super::share_sessions::message;
-use super::{RequestContext, repeats};
+use super::{RequestContext, duplicates};
 use crate::broker::Broker;
 
 /// The first version whose response includes the lag.
@@ -30,7 +30,7 @@ const LAG_FROM: i16 = 1;
 
 /// Reads the start offsets from the share coordinators, and the end offsets from the partition leaders.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, mut request: Request) -> Response {
-    repeats::bound(&mut request.groups, |group| Some(group.group_id.clone()));
+    duplicates::bound(&mut request.groups, |group| Some(group.group_id.clone()));
     let mut groups = Vec::new();
     for requested in request.groups {
         let group_id = requested.group_id.clone();

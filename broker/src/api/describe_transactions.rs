@@ -9,7 +9,7 @@ use ottla_wire::messages::describe_transactions_response::{TopicData, Transactio
 use ottla_wire::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 use ottla_wire::{ErrorCode, Str};
 
-use super::{RequestContext, repeats};
+use super::{RequestContext, duplicates};
 use crate::broker::Broker;
 
 /// Describes transactional ids that this broker coordinates.
@@ -18,7 +18,7 @@ pub async fn handle(
     context: &RequestContext,
     mut request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
-    repeats::bound(&mut request.transactional_ids, |id| Some(id.clone()));
+    duplicates::bound(&mut request.transactional_ids, |id| Some(id.clone()));
     let described = request.transactional_ids.into_iter().map(|transactional_id| async move {
         match describe(broker, context, &transactional_id).await {
             Ok(state) => TransactionState { transactional_id, ..state },

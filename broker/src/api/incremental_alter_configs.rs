@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_controller::{TopicError, refused_change, twice};
+use ottla_controller::{TopicError, incremental_alter_result, twice};
 use ottla_quorum::image::resource_type;
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::incremental_alter_configs_request::AlterConfigsResource;
@@ -68,7 +68,7 @@ async fn cannot_listen(
     };
 
     let id = (resource.resource_type, &*resource.resource_name);
-    Some(refused_change(resource, Some(&unusable_by_listeners(node, context, id, after).await?)))
+    Some(incremental_alter_result(resource, Some(&unusable_by_listeners(node, context, id, after).await?)))
 }
 
 fn cannot_cordon(
@@ -79,7 +79,8 @@ fn cannot_cordon(
     let id = (resource.resource_type, &*resource.resource_name);
     let added = resource.configs.iter().filter(|change| change.config_operation != SUBTRACT);
     let values = added.filter_map(|change| Some((&change.name, change.value.as_ref()?)));
-    not_to_be_cordoned(node, context, id, values).map(|error| refused_change(resource, Some(&error)))
+    not_to_be_cordoned(node, context, id, values)
+        .map(|error| incremental_alter_result(resource, Some(&error)))
 }
 
 /// The active controller's part of [`handle`].
@@ -119,7 +120,7 @@ async fn refused(
     let id = (resource.resource_type, &*resource.resource_name);
     let configs = resource.configs.iter().map(|config| (&config.name, &config.value));
     let error = refusal(node, context, id, configs).await?;
-    Some(refused_change(resource, Some(&error)))
+    Some(incremental_alter_result(resource, Some(&error)))
 }
 
 /// Keeps only the resources that have no local result.
@@ -155,7 +156,7 @@ async fn alter_loggers(
             let rejection = refused(node, context, resource).await;
             let is_duplicate = twice.contains(&(resource.resource_type, &resource.resource_name));
             let alter = || alter_levels(node, resource, is_duplicate, request.validate_only).err();
-            Some(rejection.unwrap_or_else(|| refused_change(resource, alter().as_ref())))
+            Some(rejection.unwrap_or_else(|| incremental_alter_result(resource, alter().as_ref())))
         } else {
             None
         });

@@ -10,17 +10,17 @@ pub mod controllers;
 pub(crate) mod dispatch;
 pub(crate) mod envelope;
 mod forward;
+mod local_requests;
 mod open;
-mod own_requests;
 
 // Code that several handlers share.
 mod altered_resource;
 pub mod auto_create;
+mod duplicates;
 pub mod leader_hint;
 mod logger_levels;
 mod modern_groups;
 pub mod operations;
-mod repeats;
 mod share_sessions;
 mod streams_topics;
 mod transactions;
@@ -101,5 +101,5 @@ pub(crate) mod write_txn_markers;
 use crate::request::{Refusal, RequestContext};
 pub(crate) use call::Call;
 pub use dispatch::SERVED;
+pub use local_requests::serve_own_requests;
 pub(crate) use open::Opened;
-pub use own_requests::serve_own_requests;

@@ -14,7 +14,7 @@ use ottla_security::{Operation, Resource};
 use ottla_wire::{ErrorCode, Str};
 
 use super::operations::{NOT_ASKED, of_group};
-use super::{RequestContext, repeats};
+use super::{RequestContext, duplicates};
 use crate::broker::Broker;
 
 /// A group type that can be disabled.
@@ -107,7 +107,7 @@ pub(super) async fn describe_all<K: Served, D>(
     (mut ids, with_operations): (Vec<Str>, bool),
     describe: impl Fn(&Group<K>) -> (D, Vec<Str>),
 ) -> Vec<(Str, Result<(D, i32), Refused>)> {
-    repeats::bound(&mut ids, |group| Some(group.clone()));
+    duplicates::bound(&mut ids, |group| Some(group.clone()));
     let found: Vec<_> = ids.iter().map(|id| find::<K>(broker, context, id)).collect();
     let found = join_all(found).await;
 

@@ -16,7 +16,7 @@ use ottla_wire::messages::offset_fetch_response::{
 };
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-use super::{RequestContext, repeats};
+use super::{RequestContext, duplicates};
 use crate::broker::Broker;
 
 /// From this version on, a request may name many groups.
@@ -35,7 +35,7 @@ pub async fn handle(
     context: &RequestContext,
     mut request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
-    repeats::bound(&mut request.groups, |group| group.topics.is_none().then(|| group.group_id.clone()));
+    duplicates::bound(&mut request.groups, |group| group.topics.is_none().then(|| group.group_id.clone()));
     let stable = request.require_stable;
     if context.api_version >= MANY_GROUPS {
         let groups = request.groups.iter().map(|group| fetch_group(broker, context, group, stable));

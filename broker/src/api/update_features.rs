@@ -1,6 +1,6 @@
 //! UpdateFeatures (57): the active controller finalizes feature levels.
 
-use ottla_controller::refused;
+use ottla_controller::error_responses;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
@@ -15,7 +15,7 @@ pub(crate) async fn decide(
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
-        return refused::update_features(&ErrorCode::ClusterAuthorizationFailed.into());
+        return error_responses::update_features(&ErrorCode::ClusterAuthorizationFailed.into());
     }
     node.controller.update_features(request, context.api_version).await
 }

@@ -7,10 +7,10 @@
 
 mod memory;
 mod metrics;
-mod pace;
 mod run;
 #[cfg(test)]
 mod tests;
+mod throttler;
 
 use std::collections::HashSet;
 use std::io;

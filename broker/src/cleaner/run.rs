@@ -9,7 +9,7 @@ use ottla_log::{LogError, TimestampMs};
 use tracing::{debug, info, warn};
 
 use super::metrics::{LastLook, LastRun};
-use super::pace::SharedPace;
+use super::throttler::SharedPace;
 use super::{Disk, LogCleaner};
 use crate::partition::Partition;
 

@@ -9,8 +9,6 @@
 //! - `run` drives these state machines on tokio, over a [`Peer`](ottla_common::peer::Peer), which
 //!   `connections` creates.
 
-#[cfg(test)]
-pub(crate) mod answers;
 mod connections;
 mod fetch_loop;
 mod fetcher;
@@ -25,6 +23,8 @@ mod session;
 mod simulation;
 mod slow_work;
 mod supervisor;
+#[cfg(test)]
+pub(crate) mod test_support;
 #[cfg(test)]
 mod tests;
 

@@ -3,9 +3,9 @@
 
 #[expect(clippy::disallowed_methods, reason = "charges a request to its quota as a handler does")]
 mod context;
+mod fatal_error;
 mod lifetime;
-mod refusal;
 
 pub use context::RequestContext;
+pub use fatal_error::Refusal;
 pub use lifetime::Lifetime;
-pub use refusal::Refusal;

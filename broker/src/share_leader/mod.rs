@@ -10,7 +10,7 @@
 //! A share partition stays loaded while a session uses it or while it has updates that are not persisted.
 
 mod dead_letters;
-mod ends;
+mod end_offsets;
 mod hosted;
 mod key_locks;
 mod persister;
@@ -65,7 +65,7 @@ pub struct Sharing {
     hosted: Mutex<HashMap<Key, Weak<Hosted>>>,
     loads: Semaphore,
     letters: Arc<InterBrokerSender<dead_letters::Parcel, Connections>>,
-    ends: Arc<InterBrokerSender<ends::Question, Connections>>,
+    ends: Arc<InterBrokerSender<end_offsets::Question, Connections>>,
 }
 
 impl Sharing {

@@ -20,7 +20,7 @@ use ottla_wire::batch::{BatchBuilder, Record};
 use ottla_wire::{Str, Uuid};
 
 use super::actors::Actors;
-use super::books::{PartitionId, Plan, Violation, ensure};
+use super::checker::{PartitionId, Plan, Violation, ensure};
 use super::coordinator::{heard, only};
 use super::members::Members;
 use super::node::{Node, endpoint};

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use ottla_coordinators::placement::OFFSETS_TOPIC;
 use ottla_testkit::Weather;
 
-use super::books::{PartitionId, Violation};
+use super::checker::{PartitionId, Violation};
 use super::node::LogDisk;
-use super::parcel::{Caller, Parcel, Reply};
+use super::packet::{Caller, Parcel, Reply};
 use super::topics::{GROWING, KEYED, wanted};
 use super::world::{World, below};
 use super::{Broken, Further};

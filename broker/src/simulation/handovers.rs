@@ -6,7 +6,7 @@ use ottla_common::clock;
 use ottla_controller::simulated::elect_leader;
 use ottla_coordinators::placement::TRANSACTIONS_TOPIC;
 
-use super::books::{Violation, ensure};
+use super::checker::{Violation, ensure};
 use super::client::Outcome;
 use super::world::{World, below};
 

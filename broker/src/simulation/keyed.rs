@@ -8,11 +8,11 @@ use ottla_common::clock;
 use ottla_log::{Offset, Origin};
 use ottla_wire::batch::{Batch, BatchBuilder, Record, RecordIter};
 
-use super::books::{Violation, ensure};
+use super::checker::{Violation, ensure};
 use super::topics::KEYED;
 use super::world::World;
 use crate::partition::{Partition, RequiredAcks};
-use crate::replication::answers::content;
+use crate::replication::test_support::content;
 
 const KEYS: usize = 5;
 

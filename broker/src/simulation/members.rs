@@ -15,7 +15,7 @@ use ottla_coordinators::group::shard::{Commit, CommitPartition, Shard};
 use ottla_coordinators::placement::OFFSETS_TOPIC;
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-use super::books::{Violation, ensure};
+use super::checker::{Violation, ensure};
 use super::coordinator::{SimulatedCoordinator, heard, only};
 use super::node::Node;
 use super::topics::TOPIC;
@@ -440,7 +440,7 @@ pub(super) struct Generations {
     assigned: BTreeMap<(Str, i32), Str>,
 }
 
-impl super::books::Books {
+impl super::checker::Books {
     /// Checks that only one coordinator responds in each leader epoch.
     fn coordinates(&mut self, node: i32, leader_epoch: i32) -> Result<(), Violation> {
         let known = *self.generations.coordinators.entry(leader_epoch).or_insert(node);

@@ -10,8 +10,8 @@
 //! - `OTTLA_SIMULATION_TRANSACTIONS=1` enables transactions in every run.
 
 mod actors;
-mod books;
 mod broker;
+mod checker;
 mod client;
 mod coordinator;
 mod faults;
@@ -19,7 +19,7 @@ mod handovers;
 mod keyed;
 mod members;
 mod node;
-mod parcel;
+mod packet;
 mod reassignments;
 mod senders;
 mod slow_disks;

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 
 use super::Settings;
 use super::broker::Broker;
-use super::parcel::{Call, Caller, Reply};
+use super::packet::{Call, Caller, Reply};
 use crate::broker::member::{Member, Wanted};
 use crate::config::Config;
 use crate::partition::LogDirectory;

@@ -7,7 +7,7 @@ use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResour
 use ottla_wire::messages::{AlterPartitionReassignmentsRequest, IncrementalAlterConfigsRequest};
 
 use super::Broken;
-use super::books::Violation;
+use super::checker::Violation;
 use super::client::Outcome;
 use super::topics::{GROWING, PARTITIONS, TOPIC};
 use super::world::World;

@@ -13,7 +13,7 @@ use ottla_log::Appended;
 use ottla_wire::Uuid;
 use ottla_wire::messages::BrokerHeartbeatResponse;
 
-use super::books::{Violation, ensure};
+use super::checker::{Violation, ensure};
 use super::world::{World, below};
 use crate::broker::member::Wanted;
 use crate::partition::{

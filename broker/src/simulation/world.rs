@@ -8,17 +8,17 @@ use ottla_common::peer::PeerError;
 use ottla_quorum::{Failure, Inbound, MetadataImage, QuorumRequest, QuorumResponse, ReplicaKey};
 use ottla_testkit::{Network, NodeClock, Rng, Trace, Weather};
 
-use super::books::{Books, Violation, ensure};
 use super::broker::{Broker, Moved};
+use super::checker::{Books, Violation, ensure};
 use super::client::Client;
 use super::keyed::check_cleaned;
 use super::node::{Node, Served, Up, node_of};
-use super::parcel::{Call, Caller, Kind, Parcel, Question, Reply};
+use super::packet::{Call, Caller, Kind, Parcel, Question, Reply};
 use super::topics::KEYED;
 use super::{Broken, Counters, EVENTS, Further, Settings};
 use crate::broker::member::{Beat, BrokerState};
 use crate::partition::count_names;
-use crate::replication::answers;
+use crate::replication::test_support;
 
 const BEAT_MS: i64 = 500;
 /// The longest time that a broker delays its shutdown.
@@ -564,7 +564,7 @@ impl World {
                     let Some(broker) = &up.broker else {
                         return self.answer(node_index, caller, Reply::Broken);
                     };
-                    let bounds = both.map(|request| answers::list_offsets(&broker.partitions, &request));
+                    let bounds = both.map(|request| test_support::list_offsets(&broker.partitions, &request));
                     return self.answer(node_index, caller, Reply::Bounds(Box::new(bounds)));
                 }
             };

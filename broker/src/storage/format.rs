@@ -18,7 +18,7 @@ use ottla_wire::{Str, Uuid};
 use thiserror::Error;
 
 use super::directories::{self, StorageError};
-use super::first_users::FirstUser;
+use super::initial_users::FirstUser;
 use super::{contents, new_directories};
 use crate::config::Config;
 use crate::storage::FormatArgs;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::first_users::FirstUser;
+use super::initial_users::FirstUser;
 
 /// Options of `format`.
 #[derive(Debug, Clone, Args)]

@@ -6,9 +6,9 @@ pub mod descriptors;
 #[expect(clippy::disallowed_methods, reason = "locks directories with a real file")]
 pub mod directories;
 mod file_system;
-mod first_users;
 pub mod format;
 mod format_args;
+mod initial_users;
 mod new_directories;
 #[cfg(test)]
 mod tests;

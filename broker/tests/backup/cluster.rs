@@ -14,7 +14,7 @@ use ottla_wire::messages::{AlterUserScramCredentialsRequest, DeleteAclsRequest};
 
 use super::*;
 use crate::common::pair::format_node;
-use crate::keys::topic::{alter, alter_topic, record};
+use crate::configs::topic::{alter, alter_topic, record};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_gets_records_offsets_and_configs() {

@@ -4,7 +4,7 @@ use ottla_wire::messages::ListOffsetsRequest;
 use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 
 use super::*;
-use crate::keys::topic::record;
+use crate::configs::topic::record;
 
 /// Offset 0 is in the corrupt pack. Offset 1 is the first record after `time`.
 async fn assert_serves_intact_records(client: &mut Client, pack: &Path, time: TimestampMs) {

@@ -6,7 +6,7 @@ mod damage;
 mod downloads;
 mod drills;
 mod last_points;
-mod refusals;
+mod rejected_restores;
 mod requests;
 mod tiered;
 mod topics;
@@ -25,7 +25,7 @@ use tempfile::{TempDir, tempdir};
 
 use self::requests::*;
 use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, node_on, now_ms};
-use crate::keys::topic::{Pairs, SOON, files_in, until};
+use crate::configs::topic::{Pairs, SOON, files_in, until};
 
 const ONE_COORDINATOR: (&str, &str) = ("transaction.state.log.num.partitions", "1");
 /// After the first point, there are only those on demand.

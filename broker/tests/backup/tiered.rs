@@ -7,7 +7,7 @@ use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePa
 use super::downloads::offset_of_max_timestamp;
 use super::*;
 use crate::common::pair::Pair;
-use crate::keys::topic::{alter_topic, record};
+use crate::configs::topic::{alter_topic, record};
 
 const TIERED: [(&str, &str); 3] =
     [("internal.segment.bytes", "1000"), ("remote.storage.enable", "true"), ("local.retention.bytes", "1")];

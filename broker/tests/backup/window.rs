@@ -5,7 +5,7 @@ use ottla_backup::protocol::{BackupCall as _, RetentionHoldChange, TopicRestore}
 use ottla_backup::state;
 
 use super::*;
-use crate::keys::topic::{DAY, SOON, record};
+use crate::configs::topic::{DAY, SOON, record};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn points_follow_the_interval() {

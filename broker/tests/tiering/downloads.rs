@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::common::fetch_request;
-use crate::keys::topic::record;
+use crate::configs::topic::record;
 use crate::quotas;
 
 const PARTITIONS: i32 = 64;

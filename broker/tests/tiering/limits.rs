@@ -4,7 +4,7 @@ use ottla_wire::messages::{FetchRequest, ListOffsetsRequest};
 
 use super::*;
 use crate::common::fetch_request;
-use crate::keys::topic::record;
+use crate::configs::topic::record;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_block_cache_stays_within_its_limit() {

@@ -1,9 +1,9 @@
 //! Tiered storage (KIP-405) over the wire. Most topics here have one record per segment.
 
 mod client;
+mod configs;
 mod downloads;
 mod health;
-mod keys;
 mod limits;
 mod outages;
 mod ownership;
@@ -24,8 +24,8 @@ use tokio::time::sleep;
 use self::client::*;
 use self::stores::{Directory, Operation, S3Mock};
 use crate::common::{Client, TEST_TIMEOUT, TestNode, values};
-use crate::keys::replication::{BROKER, set};
-use crate::keys::topic::{Pairs, alter, alter_topic, files_in, until};
+use crate::configs::replication::{BROKER, set};
+use crate::configs::topic::{Pairs, alter, alter_topic, files_in, until};
 use crate::metrics::scrape_node;
 
 const TOPIC: i8 = 2;

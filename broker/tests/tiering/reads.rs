@@ -8,7 +8,7 @@ use ottla_wire::messages::{FetchRequest, ListOffsetsRequest, ProduceRequest};
 use super::*;
 use crate::common::{fetch_request, only_partition, produce_request};
 use crate::share_groups::Member;
-use crate::{markers, moves};
+use crate::{log_dir_moves, markers};
 
 const UNVERIFIED: (&str, &str) = ("transaction.partition.verification.enable", "false");
 /// Longer than the client waits for a response.
@@ -215,16 +215,19 @@ async fn a_much_later_abort_marker_hides_remote_records() {
 async fn a_move_between_log_directories_keeps_a_transaction_across_the_local_start() {
     let store = Directory::new();
     let dir = tempfile::tempdir().unwrap();
-    let (node, mut client) = moves::start(dir.path(), &store.settings(&[UNVERIFIED])).await;
+    let (node, mut client) = log_dir_moves::start(dir.path(), &store.settings(&[UNVERIFIED])).await;
     abort_across_the_local_start(&mut client).await;
-    let target = moves::other(dir.path(), 0);
-    assert_eq!(moves::alter(&mut client, moves::path(dir.path(), target), "t", 0).await, ErrorCode::None);
-    moves::until_moved(&mut client, dir.path(), target, 0).await;
+    let target = log_dir_moves::other(dir.path(), 0);
+    assert_eq!(
+        log_dir_moves::alter(&mut client, log_dir_moves::path(dir.path(), target), "t", 0).await,
+        ErrorCode::None
+    );
+    log_dir_moves::until_moved(&mut client, dir.path(), target, 0).await;
     assert_eq!(client.offset("t", 0, EARLIEST).await, Ok(0));
     assert_aborted_in_both_tiers(&mut client).await;
     node.stop().await;
 
-    let (node, mut client) = moves::start(dir.path(), &store.settings(&[])).await;
+    let (node, mut client) = log_dir_moves::start(dir.path(), &store.settings(&[])).await;
     client.until_offset("t", 0, EARLIEST, 0).await;
     client.assert_reads(0..3).await;
     node.stop().await;

@@ -54,9 +54,9 @@ pub use brokers::registration::BrokerRegistration;
 pub use brokers::stalled_directories;
 pub use client::channel::{ControllerChannel, ControllerRequest};
 pub use client::forwarding::{ControllerConnections, RemoteController};
-pub use configs::legacy_alter::response as refused_replacement;
-pub use configs::quotas::refuse_all as refused_quotas;
-pub use configs::{check_operations, response as refused_change, twice};
+pub use configs::legacy_alter::response as alter_configs_result;
+pub use configs::quotas::refuse_all as client_quotas_error;
+pub use configs::{check_operations, response as incremental_alter_result, twice};
 pub use error::{ControllerError, TopicError};
 pub use failure_detector::connection_ended;
 pub use failure_detector::look_when_active;
@@ -71,7 +71,7 @@ pub use topics::name::check as check_topic_name;
 pub const MAX_CHANGES: usize = 10_000;
 
 /// Builders for the responses that fail a whole request with one error.
-pub mod refused {
+pub mod error_responses {
     pub use crate::configs::legacy_alter::refuse_all as alter_configs;
     pub use crate::configs::quotas::refuse_all as alter_client_quotas;
     pub use crate::configs::refuse_all as incremental_alter_configs;

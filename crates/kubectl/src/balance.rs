@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use ottla_api::balance::BalanceStatus;
 
 use super::cluster::Cluster;
-use super::screen::{say, table};
+use super::terminal::{say, table};
 
 pub fn show(cluster: &Cluster) -> anyhow::Result<()> {
     let status = cluster.status.balance.as_ref().with_context(|| {

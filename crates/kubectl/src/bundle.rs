@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::cluster::{Cluster, MEMBERS};
 use super::kubectl::Kubectl;
-use super::screen::say;
+use super::terminal::say;
 
 const HIDDEN: &str = "(hidden)";
 const MADE: &str = "statefulsets,pods,persistentvolumeclaims,services,poddisruptionbudgets,networkpolicies";

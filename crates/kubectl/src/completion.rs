@@ -8,7 +8,7 @@ use clap::CommandFactory as _;
 use super::Cli;
 use super::cluster::Cluster;
 use super::kubectl::Kubectl;
-use super::screen::say;
+use super::terminal::say;
 
 /// The completion directive that disables file name completion.
 const NO_FILES: &str = ":4";

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::cluster::Cluster;
 use super::kubectl::Kubectl;
 use super::records::Place;
-use super::screen::{Consent, say, table};
+use super::terminal::{Consent, say, table};
 use super::tunnel::Tunnel;
 
 /// The group types other than consumer. Each has its own `<type>-groups` tool.

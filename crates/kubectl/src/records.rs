@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::cluster::Cluster;
 use super::kubectl::Kubectl;
-use super::screen::try_say;
+use super::terminal::try_say;
 use super::topics::Topic;
 use super::tunnel::Tunnel;
 

@@ -8,7 +8,7 @@ use ottla_api::rollout::PlanStatus;
 
 use super::cluster::{Cluster, Metadata, Pod};
 use super::kubectl::Kubectl;
-use super::screen::{Consent, say};
+use super::terminal::{Consent, say};
 use super::{status, why};
 
 #[derive(Debug, clap::Args)]

@@ -7,7 +7,7 @@ use ottla_api::rollout::PlanStatus;
 
 use super::cluster::{Cluster, members::ClusterMembers};
 use super::kubectl::Kubectl;
-use super::screen::{say, table};
+use super::terminal::{say, table};
 use super::topics::Topic;
 use super::tunnel::Tunnel;
 use super::why;

@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use super::cluster::Cluster;
 use super::kubectl::Kubectl;
-use super::screen::{say, table};
+use super::terminal::{say, table};
 use super::tunnel::Tunnel;
 
 #[derive(Debug, Deserialize)]

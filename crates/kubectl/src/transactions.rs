@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::cluster::Cluster;
 use super::kubectl::Kubectl;
-use super::screen::{Consent, say, table};
+use super::terminal::{Consent, say, table};
 use super::tunnel::Tunnel;
 
 const TOOL: &str = "transactions";

@@ -9,6 +9,7 @@ pub mod bootstrap;
 pub mod control;
 pub mod dependencies;
 mod disk_reserve;
+pub mod failed_leaders;
 pub mod features;
 mod file;
 pub mod history;
@@ -22,7 +23,6 @@ pub mod quorum_state;
 pub mod raft;
 pub mod record;
 pub mod replay;
-pub mod returned;
 pub mod snapshot;
 pub mod stall;
 #[cfg(any(test, feature = "testing"))]

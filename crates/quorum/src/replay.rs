@@ -6,10 +6,10 @@
 use ottla_wire::batch::{Batch, BatchError, Compression};
 
 use crate::control::ControlRecord;
+use crate::failed_leaders::ReturnedBrokers;
 use crate::features::KRaftVersion;
 use crate::image::{ApplyError, MetadataImage, Provenance};
 use crate::record::{MetadataRecord, RecordError, VersionedRecord};
-use crate::returned::ReturnedBrokers;
 use crate::voters::VoterSet;
 
 /// A batch of the metadata log that cannot be applied.

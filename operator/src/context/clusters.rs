@@ -1,6 +1,8 @@
 //! The operator's in-memory state of each cluster.
 
-use super::{outages::Outages, readings::Reading, rolls::Rolls, tenants::TenantAccess, troubles::Troubles};
+use super::{
+    outages::Outages, problem_timers::Troubles, readings::Reading, rolls::Rolls, tenants::TenantAccess,
+};
 use crate::triggers::ClusterKey;
 use ottla_api::{Guarded, KafkaCluster};
 use ottla_wire::Str;

@@ -4,18 +4,18 @@
 mod clusters;
 pub mod load;
 mod outages;
+mod problem_timers;
 pub mod readings;
 pub mod report;
 pub mod rolls;
 mod secret_versions;
 pub mod tenants;
-mod troubles;
 
 pub use clusters::{ClusterState, ClusterStates, ReplicationFactors};
 pub use outages::{OutageKey, Outages};
+pub use problem_timers::Troubles;
 pub use secret_versions::SecretVersions;
 pub use tenants::TenantState;
-pub use troubles::Troubles;
 
 use report::Events;
 

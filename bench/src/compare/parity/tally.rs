@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::client::protocol::{ClientEvent, ClientJob, FlushOutcome, PlacedRecord, RUN};
 use super::outcome::{Problem, Problems};
-use crate::judge::{Deliveries, Judge, Ledger, LogRecord};
+use crate::checker::{Deliveries, Judge, Ledger, LogRecord};
 use crate::record::RecordId;
 
 /// What a client's settings promise.

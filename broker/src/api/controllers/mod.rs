@@ -4,8 +4,8 @@
 //! They have their own threads, memory and connection limits, so that client load cannot delay heartbeats or
 //! the quorum.
 
-mod among_nodes;
 mod envelope;
+mod inter_node;
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -177,7 +177,7 @@ impl Service for ControllerService {
 }
 
 /// All APIs that the listeners serve, each in all its stable versions.
-static SERVED: LazyLock<Vec<ApiKey>> = LazyLock::new(|| [OWN, CONTROLLER_APIS, among_nodes::SERVED].concat());
+static SERVED: LazyLock<Vec<ApiKey>> = LazyLock::new(|| [OWN, CONTROLLER_APIS, inter_node::SERVED].concat());
 
 fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, Refusal> {
     match call.api {
@@ -230,7 +230,7 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, 
             let outcome = controller_apis::decide(&node, call, body)?.await?;
             Ok(Answer::Now(outcome.response))
         })),
-        _ => among_nodes::route(node, call, body),
+        _ => inter_node::route(node, call, body),
     }
 }
 

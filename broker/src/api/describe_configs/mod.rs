@@ -15,7 +15,7 @@ use ottla_wire::messages::describe_configs_response::{
 use ottla_wire::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use ottla_wire::{ErrorCode, Str};
 
-use super::{RequestContext, logger_levels, repeats};
+use super::{RequestContext, duplicates, logger_levels};
 use crate::broker::Broker;
 use crate::broker::NodeContext;
 use crate::config::keys::{self, Key, Scope, UpdateMode, Visibility};
@@ -43,7 +43,7 @@ pub(crate) fn answer(
     context: &RequestContext,
     mut request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
-    repeats::bound(&mut request.resources, |resource| {
+    duplicates::bound(&mut request.resources, |resource| {
         Some((resource.resource_type, resource.resource_name.clone()))
     });
 

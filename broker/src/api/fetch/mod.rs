@@ -1,7 +1,7 @@
 //! Fetch (1): sends whole batches as regions of log files, in sessions and with long polls.
 
 mod disk_reads;
-mod gathering;
+mod linger;
 pub(crate) mod pending;
 mod preferred;
 pub(crate) mod reading;
@@ -19,7 +19,7 @@ use ottla_wire::messages::fetch_response::{FetchableTopicResponse, NodeEndpoint,
 use ottla_wire::messages::{FetchRequest, FetchResponse};
 use ottla_wire::{ErrorCode, Str};
 
-use self::gathering::Gathering;
+use self::linger::Gathering;
 use self::pending::PendingFetch;
 use self::reading::{Limits, Reading};
 use super::RequestContext;

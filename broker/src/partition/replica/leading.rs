@@ -7,9 +7,9 @@ use ottla_log::{LeaderEpoch, Log, Offset};
 use parking_lot::MutexGuard;
 use tracing::{info, warn};
 
-use super::arrivals::Arrivals;
 use super::replicas::{FollowerError, FollowerFetch, LeaderEnd, Replicas};
 use super::role::Role;
+use super::uncommitted_bytes::Arrivals;
 use super::waiters::WakeUp;
 use super::{LastFetchTime, Leadership, Partition};
 use crate::partition::due::PeriodicTask;

@@ -11,7 +11,6 @@
 //! Lock order: the flush lock, the log, its published view, the role.
 
 mod appending;
-mod arrivals;
 mod backup;
 mod bounds;
 mod cleaning;
@@ -26,7 +25,7 @@ mod leading;
 mod metadata_update;
 mod pending_truncation;
 mod reading;
-mod refusals;
+mod rejected_batches;
 mod replicas;
 mod role;
 mod slow_writes;
@@ -34,6 +33,7 @@ mod stored_log;
 mod tiering;
 mod traffic;
 mod transactions;
+mod uncommitted_bytes;
 mod waiters;
 
 pub use appending::{AppendMode, RequiredAcks, Verification};
@@ -66,7 +66,7 @@ use guards::Guards;
 use leadership::LeadershipState;
 use metadata_update::PendingUpdate;
 use pending_truncation::PendingTruncation;
-use refusals::Refusals;
+use rejected_batches::Refusals;
 use role::Role;
 use slow_writes::SlowWrites;
 use stored_log::StoredLog;

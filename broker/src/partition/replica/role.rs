@@ -1,7 +1,7 @@
 //! This broker's replication role for a partition.
 
-use super::arrivals::Arrivals;
 use super::replicas::Replicas;
+use super::uncommitted_bytes::Arrivals;
 
 #[derive(Debug, Default)]
 pub(super) enum Role {

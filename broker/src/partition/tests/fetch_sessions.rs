@@ -10,7 +10,7 @@ use ottla_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 
 use super::*;
 use crate::fetch_session::{PartitionKey, Sessions};
-use crate::replication::answers::ServedFetch;
+use crate::replication::test_support::ServedFetch;
 
 const FOLLOWER: i32 = 2;
 

@@ -28,8 +28,8 @@ use ottla_wire::records::metadata::{PartitionRecord, TopicRecord};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::answers::{content, outline, values};
-use super::{Action, FetchLoop, LogWork, Output, Proposer, Supervisor, answers};
+use super::test_support::{content, outline, values};
+use super::{Action, FetchLoop, LogWork, Output, Proposer, Supervisor, test_support};
 use crate::config::Config;
 use crate::fetch_session::Sessions;
 use crate::partition::{BrokerContext, LogDirectory, Partition, ReplicaManager, RequiredAcks, Work};
@@ -323,7 +323,7 @@ impl World {
         match flight {
             Flight::Sent(Output::Fetch(_)) | Flight::Answered(_) if fetch_loop.gives_up(now) => {}
             Flight::Sent(Output::Fetch(request)) => match leader {
-                Ok(up) => next = Flight::Answered(answers::fetch(&up.partitions, &up.sessions, request)),
+                Ok(up) => next = Flight::Answered(test_support::fetch(&up.partitions, &up.sessions, request)),
                 Err(error) => fetch_loop.fetched(Err(error), now),
             },
             Flight::Answered(response) => {
@@ -331,7 +331,7 @@ impl World {
             }
             Flight::Sent(Output::Bounds(both)) => {
                 fetch_loop.bounded(
-                    leader.map(|up| both.map(|request| answers::list_offsets(&up.partitions, &request))),
+                    leader.map(|up| both.map(|request| test_support::list_offsets(&up.partitions, &request))),
                     now,
                 );
             }
@@ -356,11 +356,11 @@ impl World {
 
     fn change_logs(&mut self, fetch_loop: &mut FetchLoop, work: LogWork) {
         self.counters.truncations +=
-            answers::count(&work, |action| matches!(action, Action::Truncate { .. }));
-        self.counters.fits += answers::count(&work, |action| matches!(action, Action::Fit { .. }));
+            test_support::count(&work, |action| matches!(action, Action::Truncate { .. }));
+        self.counters.fits += test_support::count(&work, |action| matches!(action, Action::Fit { .. }));
 
         let positions = match self.broken {
-            Broken::NoTruncation => answers::run_without_cuts(work, &fetch_loop.partitions, NOW),
+            Broken::NoTruncation => test_support::run_without_cuts(work, &fetch_loop.partitions, NOW),
             _ => work.run(&fetch_loop.partitions, NOW),
         };
         fetch_loop.worked(positions, self.now());

@@ -28,10 +28,10 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::answers::{self, content};
 use super::fetcher::{Action, Command};
 use super::follow::carry_out;
 use super::session::FollowedKey;
+use super::test_support::{self, content};
 use super::{Replication, propose};
 use crate::config::Config;
 use crate::fetch_session::Sessions;
@@ -134,11 +134,11 @@ impl Peer for Wire {
         let response = match R::KEY {
             ApiKey::Fetch => {
                 let request: FetchRequest = decode_exact(request, version).unwrap();
-                through(&answers::fetch(&self.partitions, &self.sessions, request), version)
+                through(&test_support::fetch(&self.partitions, &self.sessions, request), version)
             }
             ApiKey::ListOffsets => {
                 let request: ListOffsetsRequest = decode_exact(request, version).unwrap();
-                through(&answers::list_offsets(&self.partitions, &request), version)
+                through(&test_support::list_offsets(&self.partitions, &request), version)
             }
             other => panic!("{other:?}"),
         };

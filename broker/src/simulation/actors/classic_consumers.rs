@@ -13,7 +13,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::Wire;
 use super::consumers::{REBALANCE_TIMEOUT_MS, ask, some_topics};
-use super::holdings::GROUP;
+use super::ownership::GROUP;
 use crate::simulation::topics::{ATOMIC, TOPIC, partitions_of};
 
 /// Runs one member until it leaves or crashes.

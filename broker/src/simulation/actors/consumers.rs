@@ -14,7 +14,7 @@ use ottla_coordinators::runtime::{Reply, WriteContext};
 use ottla_wire::{ErrorCode, Str};
 use tokio_util::sync::CancellationToken;
 
-use super::holdings::{GROUP, Seat, Sight};
+use super::ownership::{GROUP, Seat, Sight};
 use super::{To, Wire, classic_consumers};
 use crate::simulation::broker::Broker;
 use crate::simulation::coordinator::only;

@@ -8,8 +8,8 @@ use ottla_wire::Str;
 use ottla_wire::batch::{BatchHeader, batches};
 
 use crate::partition::{Isolation, Partition};
-use crate::replication::answers::content;
-use crate::simulation::books::{Books, Violation, ensure};
+use crate::replication::test_support::content;
+use crate::simulation::checker::{Books, Violation, ensure};
 use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS};
 use crate::simulation::world::World;
 

@@ -19,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{To, Wire, handlers};
 use crate::simulation::Broken;
-use crate::simulation::books::{Violation, ensure};
 use crate::simulation::broker::Broker;
+use crate::simulation::checker::{Violation, ensure};
 use crate::simulation::senders::{EncodedRequest, Mailbox, Outgoing};
 use crate::simulation::world::World;
 use crate::transaction_rpc::Markers;

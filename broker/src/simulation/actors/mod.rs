@@ -13,9 +13,9 @@ mod backup;
 mod classic_consumers;
 mod consumers;
 mod handlers;
-mod holdings;
 mod ledger;
 mod links;
+mod ownership;
 mod producers;
 mod queue;
 mod stable_offsets;
@@ -37,14 +37,14 @@ use ottla_coordinators::runtime::{Reply, WriteContext};
 use ottla_testkit::Rng;
 use ottla_wire::{ErrorCode, Str};
 
-use super::books::{Violation, ensure};
 use super::broker::Broker;
+use super::checker::{Violation, ensure};
 use super::senders::EncodedRequest;
 use super::world::{World, below};
 use super::{Broken, coordinator::heard};
-use holdings::{GROUP, Holdings};
 use ledger::Ledger;
 use links::SenderRuntime;
+use ownership::{GROUP, Holdings};
 
 const RESPONSE_TIMEOUT_MS: i64 = 2_000;
 

@@ -23,8 +23,8 @@ use ottla_wire::{ErrorCode, Str};
 use super::{RESPONSE_TIMEOUT_MS, To, Wire};
 use crate::config::OffsetReset;
 use crate::share_leader::Persister;
-use crate::simulation::books::{Books, Violation, ensure};
 use crate::simulation::broker::Broker;
+use crate::simulation::checker::{Books, Violation, ensure};
 use crate::simulation::senders::Mailbox;
 use crate::simulation::topics::{ATOMIC, partitions_of};
 

@@ -13,7 +13,7 @@ use ottla_coordinators::group::streams::{
 use ottla_wire::Str;
 
 use super::Wire;
-use crate::simulation::books::{Books, Violation, ensure};
+use crate::simulation::checker::{Books, Violation, ensure};
 use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, PARTITIONS, TOPIC};
 
 const GROUP: &str = "application";

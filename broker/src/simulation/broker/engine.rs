@@ -11,9 +11,9 @@ use ottla_quorum::image::MetadataImage;
 
 use crate::config::Config;
 use crate::partition::{Assigner, BackgroundTask, ReplicaManager, TopicPartition};
-use crate::replication::{Action, FetchLoop, LogWork, Output, Positions, Proposer, Supervisor, answers};
+use crate::replication::{Action, FetchLoop, LogWork, Output, Positions, Proposer, Supervisor, test_support};
 use crate::simulation::Broken;
-use crate::simulation::parcel::{Asker, Question, Reply};
+use crate::simulation::packet::{Asker, Question, Reply};
 use crate::simulation::slow_disks::SlowDisks;
 
 /// A request with its destination (`None` for the active controller) and the loop that sends it.
@@ -154,9 +154,10 @@ impl Engine {
     }
 
     fn change_logs(&mut self, work: LogWork) -> Positions {
-        self.truncations += answers::count(&work, |action| matches!(action, Action::Truncate { .. })) as u64;
+        self.truncations +=
+            test_support::count(&work, |action| matches!(action, Action::Truncate { .. })) as u64;
         match self.broken {
-            Broken::NoTruncation => answers::run_without_cuts(work, &self.partitions, clock::now()),
+            Broken::NoTruncation => test_support::run_without_cuts(work, &self.partitions, clock::now()),
             _ => work.run(&self.partitions, clock::now()),
         }
     }

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 pub(super) use self::engine::Moved;
 use self::engine::{Asked, Engine};
 use super::Broken;
-use super::parcel::{Caller, Reply};
+use super::packet::{Caller, Reply};
 use super::senders::Senders;
 use super::topics::KEYED;
 use crate::cleaner::LogCleaner;
@@ -34,7 +34,7 @@ use crate::partition::{
     BrokerContext, FutureReplica, LogDirectory, MoveError, Partition, ReplicaManager, TopicPartition, Waiter,
     Work,
 };
-use crate::replication::answers::ServedFetch;
+use crate::replication::test_support::ServedFetch;
 use crate::simulation::coordinator::SimulatedCoordinator;
 
 /// The number of bytes that a move between directories copies at a time.

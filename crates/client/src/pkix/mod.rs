@@ -4,14 +4,14 @@
 //! gets `normalized` copies of the certificates, and `rules` adds what only the JDK checks.
 
 mod hostname;
+mod key_selection;
 mod normalized;
-mod own_keys;
 mod rules;
 pub mod subject;
 mod truststore;
 mod verifier;
 
-pub use own_keys::{KeyEntry, OwnKeys};
+pub use key_selection::{KeyEntry, OwnKeys};
 pub use rules::PeerRole;
 pub use truststore::Truststore;
 pub use verifier::{ClientVerifier, ServerVerifier};

@@ -8,7 +8,7 @@
 //! After a controlled shutdown a broker can lead again immediately, because its clients moved to the new
 //! leaders before it stopped. This is a preference, not a rule: see `docs/decisions/0016`.
 
-use ottla_quorum::returned::ReturnedBrokers;
+use ottla_quorum::failed_leaders::ReturnedBrokers;
 
 /// The time within which all clients reconnect to a recovered broker: the maximum backoff plus connection
 /// setup.

@@ -2,9 +2,9 @@
 
 use ottla_config::Config;
 use ottla_quorum::MetadataRecord;
+use ottla_quorum::failed_leaders::ReturnedBrokers;
 use ottla_quorum::features::ELIGIBLE_LEADER_REPLICAS;
 use ottla_quorum::image::{MetadataImage, NO_LEADER};
-use ottla_quorum::returned::ReturnedBrokers;
 use ottla_wire::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest};
 use ottla_wire::records::metadata::FeatureLevelRecord;
 use ottla_wire::{ErrorCode, Uuid};

@@ -1,7 +1,7 @@
 //! Leader selection after consecutive broker failures, with a manual clock.
 
+use ottla_quorum::failed_leaders::ReturnedBrokers;
 use ottla_quorum::image::PartitionImage;
-use ottla_quorum::returned::ReturnedBrokers;
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{BrokerHeartbeatRequest, ElectLeadersRequest};
 

@@ -1,8 +1,8 @@
 //! Topic creation and deletion, and partition creation, as pure functions of the metadata image.
 
 mod create;
+mod create_partitions;
 mod delete;
-mod grow;
 mod limits;
 pub(crate) mod name;
 mod placement;
@@ -13,10 +13,10 @@ mod tests;
 
 pub(crate) use create::create_topics;
 pub use create::refuse_all as create_topics_error;
+pub(crate) use create_partitions::create_partitions;
+pub use create_partitions::refuse_all as create_partitions_error;
 pub(crate) use delete::delete_topics;
 pub use delete::refuse_all as delete_topics_error;
-pub(crate) use grow::create_partitions;
-pub use grow::refuse_all as create_partitions_error;
 pub(crate) use replicas::check_assignment;
 
 use ottla_config::{BrokerLayers, Config};

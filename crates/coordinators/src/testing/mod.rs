@@ -1,7 +1,7 @@
 //! Fixtures for tests of the runtime, in this crate and in the broker.
 
 #[cfg(test)]
-mod rig;
+mod harness;
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use ottla_wire::{EncodeError, ErrorCode};
 use crate::record::{KeyValue, RecordError};
 use crate::runtime::{Settings, StateMachine, WriteContext};
 #[cfg(test)]
-pub(crate) use rig::{Asked, MemoryLog, Rig, parsed};
+pub(crate) use harness::{Asked, MemoryLog, Rig, parsed};
 
 /// Runtime settings with a small load buffer.
 pub const SETTINGS: Settings = Settings {

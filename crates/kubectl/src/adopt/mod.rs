@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use ottla_adoption::{AdoptionPlan, Procedure, SourceCluster, Timing, preflight};
 
 use super::kubectl::Kubectl;
-use super::screen::{Consent, say, table};
+use super::terminal::{Consent, say, table};
 use platform::KubectlPlatform;
 
 #[derive(Debug, clap::Args)]

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::kafka::{self, ForwardedNodes};
 use crate::kubectl::Kubectl;
-use crate::screen;
+use crate::terminal;
 
 type Result<T> = std::result::Result<T, AdoptionError>;
 
@@ -165,6 +165,6 @@ impl Platform for KubectlPlatform {
     }
 
     fn say(&self, line: &str) {
-        screen::say(line);
+        terminal::say(line);
     }
 }

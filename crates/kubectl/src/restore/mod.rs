@@ -4,8 +4,8 @@
 //! interrupted restore can be run again, and the operator never sees a part of the export.
 
 pub(crate) mod command;
+mod conflicts;
 mod file;
-mod rivals;
 mod secrets;
 mod tenant_record;
 
@@ -128,7 +128,7 @@ pub fn plan(
     options: &RestoreOptions,
 ) -> Result<RestorePlan, RestoreError> {
     let mut file = prepare(items, options)?;
-    let contested = rivals::unmark_contested(&mut file.resources, present);
+    let contested = conflicts::unmark_contested(&mut file.resources, present);
 
     let present = PresentObjects(present.iter().map(|object| (title(object), object)).collect());
     let secrets = SecretComparison::new(&file, &present);
@@ -311,7 +311,7 @@ fn restore_resource(
     }
 
     // The export does not make it the owner of another name.
-    if !rivals::have_same_claim(existing, exported) {
+    if !conflicts::have_same_claim(existing, exported) {
         return;
     }
 

@@ -8,7 +8,7 @@ use regex::Regex;
 use super::cluster::{Cluster, Member, Metadata, members::ClusterMembers};
 use super::held_topics;
 use super::kubectl::Kubectl;
-use super::screen::say;
+use super::terminal::say;
 
 const CLUSTER: &str = "KafkaCluster";
 /// The maximum number of topics or users that one finding lists by name.

@@ -3,8 +3,8 @@
 //! [`reader`] decompresses as a stream, so that a batch can be validated in a few KiB of memory regardless of
 //! its compression ratio.
 
-mod packer;
 mod snappy;
+mod streaming;
 
 use crate::config::CompressionLevels;
 use bytes::Bytes;
@@ -13,8 +13,8 @@ use flate2::write::GzEncoder;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 use ottla_wire::batch::BatchError;
 pub use ottla_wire::batch::Compression;
-pub(crate) use packer::Packer;
 use std::io::{self, ErrorKind, Read, Write};
+pub(crate) use streaming::Packer;
 
 /// Largest zstd window that is accepted (2^27 = 128 MiB, zstd's own default); memory is used only for the
 /// part that is filled.

@@ -10,7 +10,7 @@ mod flush;
 mod hold;
 mod missing;
 mod open;
-mod places;
+mod position_cache;
 mod producer_recovery;
 mod relocate;
 mod restore;
@@ -27,9 +27,9 @@ mod truncate;
 mod view;
 
 #[cfg(test)]
-mod tests;
+mod harness;
 #[cfg(test)]
-mod world;
+mod tests;
 
 pub use append::ValidatedBatch;
 pub use export::{SegmentExport, SegmentIndexes};
@@ -49,7 +49,7 @@ use crate::producer::{ProducerEntry, ProducerStates, Snapshots};
 use crate::segment::Segment;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::Records;
-use places::Places;
+use position_cache::Places;
 use segments::Segments;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};

@@ -32,6 +32,7 @@ use ottla_wire::{Str, Uuid};
 
 use crate::bootstrap::Bootstrap;
 use crate::disk_reserve::DiskReserve;
+use crate::failed_leaders::ReturnedBrokers;
 use crate::features::FeatureError;
 use crate::history::VoterHistory;
 use crate::image::MetadataImage;
@@ -42,7 +43,6 @@ use crate::raft::message::{Correlation, Destination, Failure, Token};
 use crate::raft::{Raft, Timeouts, UpgradeError};
 use crate::record::RecordError;
 use crate::replay::{Replay, ReplayError};
-use crate::returned::ReturnedBrokers;
 use crate::snapshot::{SnapshotError, SnapshotId};
 use crate::voters::{VoterEndpoint, VoterSet};
 pub use open::Examined;

@@ -5,7 +5,7 @@ use std::error::Error;
 use hyper::{HeaderMap, StatusCode};
 use object_store::RetryError;
 
-use super::quote::{SentSecrets, between, server_message};
+use super::error_detail::{SentSecrets, between, server_message};
 use crate::error::{RESPONDED, failure, unavailable};
 use crate::{StoreError, StoreErrorKind};
 

@@ -20,7 +20,7 @@ use object_store::client::{
 use rustls::ClientConfig;
 
 use super::dialer::Dialer;
-use super::quote::SentSecrets;
+use super::error_detail::SentSecrets;
 use super::{classify, tls};
 use crate::config::proxy::ProxyConfig;
 use crate::config::{CloudConfig, unusable};

@@ -4,7 +4,7 @@ use clap::Parser;
 use serde_json::json;
 
 use super::Tool;
-use super::any_group::{group_type, has_consumers};
+use super::group_common::{group_type, has_consumers};
 use crate::arguments::Brokers;
 use crate::output::{Output, row, width};
 

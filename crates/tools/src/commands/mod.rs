@@ -1,7 +1,6 @@
 //! The registry of tools, with their error reporting and exit codes.
 
 mod acls;
-mod any_group;
 mod api_versions;
 mod backup;
 mod client_metrics;
@@ -16,6 +15,7 @@ mod delete_records;
 mod dump_log;
 mod features;
 mod get_offsets;
+mod group_common;
 mod groups;
 mod leader_election;
 mod log_dirs;

@@ -7,8 +7,8 @@ use clap::Parser;
 use ottla_wire::Str;
 use serde_json::json;
 
-use super::any_group::table::{fixed, grown, listed, table};
-use super::any_group::{Kind, Offsets, Verbs, complain, delete, found};
+use super::group_common::table::{fixed, grown, listed, table};
+use super::group_common::{Kind, Offsets, Verbs, complain, delete, found};
 use super::{Told, Tool};
 use crate::arguments::{Brokers, ensure_usage};
 use crate::client::{Client, ClientError, Group, ShareStart};

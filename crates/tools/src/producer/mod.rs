@@ -4,7 +4,7 @@
 //! it sends nothing new until all in-flight requests complete. It then refreshes the metadata and retries the
 //! failed batches.
 
-mod lane;
+mod connection;
 mod partitioner;
 mod queues;
 mod settings;
@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::client::{Client, ClientError, Refusal, Result, check};
 use crate::properties::Properties;
-use lane::Lane;
+use connection::Lane;
 pub use queues::Record;
 use queues::{Batch, Queues};
 use settings::Settings;

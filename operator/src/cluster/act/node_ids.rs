@@ -3,7 +3,7 @@
 
 use crate::{
     cluster::{
-        build::kept,
+        build::pinned,
         observe::Observed,
         spec::{self, Invalid, Node, ValidatedCluster},
     },
@@ -76,7 +76,7 @@ async fn first_taken<'a>(
     // A cluster that is applied again has no status yet, and needs the data of all its nodes.
     let is_restored = known.is_empty() && !observed.claims.is_empty();
     let is_new = |node: &Node| {
-        !is_restored && !known.contains(&node.id.0) && kept::present(&node.name, observed).is_none()
+        !is_restored && !known.contains(&node.id.0) && pinned::present(&node.name, observed).is_none()
     };
 
     for node in &cluster.nodes {

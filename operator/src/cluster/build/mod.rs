@@ -6,10 +6,10 @@ pub mod address;
 pub mod adoption;
 pub mod certificate_names;
 pub mod drill;
-pub mod kept;
 pub mod network_policy;
 mod object_store;
 pub mod pdb;
+pub mod pinned;
 pub mod pod_details;
 pub mod properties;
 pub mod pvc;
@@ -90,14 +90,14 @@ pub fn foundation(cluster: &ValidatedCluster, observed: &Observed) -> Foundation
 pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Addresses) -> Workload {
     let node = |node: &Node| {
         let properties = properties::build(cluster, node);
-        let deployed = kept::present(&node.name, observed);
+        let deployed = pinned::present(&node.name, observed);
         let stateful_set = stateful_set::build(cluster, node, &properties, observed.pod_ids, deployed);
         let properties = with_former_controllers(&properties, cluster, observed);
         let addresses = start_addresses(cluster, node, observed, addresses);
         let config_map = config_map(cluster, node, properties, addresses);
 
         let mut rendered = NodeWorkload { id: node.id, config_map, stateful_set, newer: node.newer.clone() };
-        if let Some(annotations) = kept::note(&rendered, observed) {
+        if let Some(annotations) = pinned::note(&rendered, observed) {
             rendered.config_map.annotations_mut().extend(annotations.clone());
             rendered.stateful_set.annotations_mut().extend(annotations);
         }
@@ -113,7 +113,7 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
 /// Whether nothing but the replication defaults of another cluster size sets a node's StatefulSet apart from
 /// the rendered one.
 pub fn differs_only_in_size(cluster: &ValidatedCluster, node: &Node, observed: &Observed) -> bool {
-    let Some(set) = kept::present(&node.name, observed) else { return false };
+    let Some(set) = pinned::present(&node.name, observed) else { return false };
     properties::for_all_sizes(cluster, node).any(|properties| {
         let rendered = stateful_set::build(cluster, node, &properties, observed.pod_ids, Some(set));
         rendered.annotations().get(names::TEMPLATE) == set.annotations().get(names::TEMPLATE)
@@ -132,7 +132,7 @@ impl Workload {
     ) {
         let cluster = ValidatedCluster { image: image.to_owned(), ..cluster.clone() };
         for (node, other) in self.nodes.iter_mut().zip(workload(&cluster, observed, addresses).nodes) {
-            if kept::present(&node.stateful_set.name_any(), observed).is_none() {
+            if pinned::present(&node.stateful_set.name_any(), observed).is_none() {
                 *node = other;
                 if is_requested {
                     node.stateful_set.annotations_mut().remove(names::REQUEST);

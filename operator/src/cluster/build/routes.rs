@@ -7,7 +7,7 @@
 //! what clients still use. One route cannot do both: a Gateway accepts it if it serves any of its names, and
 //! the API server rejects some combinations of parents.
 
-use super::{kept, names};
+use super::{names, pinned};
 use crate::cluster::{
     observe::{Observed, last_served},
     spec::{Node, ValidatedCluster},
@@ -247,7 +247,7 @@ impl RouteStates {
                 // While the listener works for no broker, it must not keep the cluster from starting or
                 // growing.
                 let is_in_use = cluster.brokers().any(|other| address(other).is_some());
-                if is_in_use && kept::present(&node.name, observed).is_none() {
+                if is_in_use && pinned::present(&node.name, observed).is_none() {
                     states.held.insert(node.id, problem.clone());
                 }
             }

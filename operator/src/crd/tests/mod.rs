@@ -1,2 +1,2 @@
 mod cel;
-mod wrong_specs;
+mod invalid_specs;

@@ -9,7 +9,7 @@ use ottla_wire::batch::{Batch, batches};
 
 use super::super::Failure;
 use crate::partition::{Partition, Read};
-use crate::replication::answers::content;
+use crate::replication::test_support::content;
 
 /// The offset after a batch, and its leader epoch.
 type BatchId = (Offset, LeaderEpoch);

@@ -21,7 +21,7 @@ use super::environment::DAY_MS;
 use super::losses::check_damaged_restore;
 use super::{Backups, INTERVAL_MS, READERS, RETENTION_MS};
 use crate::partition::{Isolation, Partition};
-use crate::simulation::books::{Books, PartitionId, Violation, ensure};
+use crate::simulation::checker::{Books, PartitionId, Violation, ensure};
 use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, KEYED, TOPIC};
 
 /// The offset and the leader epoch of each key's last record.

@@ -5,13 +5,13 @@
 
 pub mod assignor;
 mod classic_members;
-mod expressions;
 mod heartbeat;
 mod limits;
 mod member;
 mod migration;
 mod reconcile;
 pub mod record;
+mod regex_subscriptions;
 mod target;
 mod work;
 
@@ -19,11 +19,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
 use std::sync::Arc;
 
-pub use expressions::Resolved;
 pub use heartbeat::Heartbeat;
 pub use limits::OwnLimits;
 pub use member::{Classic, Member};
 pub use migration::{unknown_assigned_topic, upgraded};
+pub use regex_subscriptions::Resolved;
 pub use work::{MayDescribe, Outcome, Work};
 
 use super::Str;

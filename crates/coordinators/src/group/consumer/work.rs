@@ -6,7 +6,7 @@ use ottla_common::clock::Now;
 use ottla_quorum::MetadataImage;
 
 use super::assignor::Spec;
-use super::expressions::resolve;
+use super::regex_subscriptions::resolve;
 use super::{ConsumerGroup, Resolved, Step};
 use crate::group::Str;
 use crate::group::modern::{Partitions, Seen};

@@ -1,7 +1,7 @@
 //! Seeded power losses and random operations, checked against a model. Set `OTTLA_SEED` to replay a run.
 
 use crate::config::LogConfig;
-use crate::log::world::{Op, World};
+use crate::log::harness::{Op, World};
 use crate::testing::{Rng, Rule, breaking};
 use proptest::prelude::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};

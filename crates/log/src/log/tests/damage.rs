@@ -2,7 +2,7 @@
 
 use super::{Fixture, segments};
 use crate::disk::StdDisk;
-use crate::log::world::bytes_of;
+use crate::log::harness::bytes_of;
 use crate::log::{Log, Opening};
 use crate::names;
 use crate::types::Offset;

@@ -5,7 +5,7 @@ mod relocate;
 mod restore;
 mod tiering;
 
-use super::world::bytes_of;
+use super::harness::bytes_of;
 use super::*;
 use crate::config::CompressionLevels;
 use crate::disk::StdDisk;

@@ -1,5 +1,5 @@
 use crate::disk::StdDisk;
-use crate::log::world::bytes_of;
+use crate::log::harness::bytes_of;
 use crate::log::*;
 use crate::types::Origin;
 use ottla_wire::batch::{BatchBuilder, Record};

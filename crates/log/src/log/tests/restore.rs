@@ -1,6 +1,6 @@
 use crate::config::TieringConfig;
 use crate::error::AppendError;
-use crate::log::world::bytes_of;
+use crate::log::harness::bytes_of;
 use crate::log::*;
 use crate::testing::{FaultyDisk, Rng};
 use crate::types::Origin;

@@ -2,7 +2,7 @@
 
 use super::LogView;
 use crate::error::LogError;
-use crate::log::places::Places;
+use crate::log::position_cache::Places;
 use crate::log::tail::Place;
 use crate::segment::{BatchAt, Segment, SegmentView};
 use crate::types::Offset;

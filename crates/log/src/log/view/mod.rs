@@ -12,7 +12,7 @@ mod time_search;
 pub use lookup::Lookup;
 pub use read::{FileAccess, ReadLimits};
 
-use super::places::Places;
+use super::position_cache::Places;
 use super::tail::Tail;
 use super::{Log, Slice};
 use crate::config::LogConfig;

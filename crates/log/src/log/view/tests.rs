@@ -1,7 +1,7 @@
 use super::*;
 use crate::disk::StdDisk;
+use crate::log::harness::bytes_of;
 use crate::log::tests::{Fixture, segments};
-use crate::log::world::bytes_of;
 use crate::testing::FaultyDisk;
 use crate::{Opening, Origin, disk::Disk, names};
 use ottla_wire::batch::BatchBuilder;

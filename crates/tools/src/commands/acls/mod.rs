@@ -1,7 +1,7 @@
 //! `kafka-acls`.
 
-mod wanted;
-mod words;
+mod model;
+mod options;
 
 use std::collections::BTreeSet;
 
@@ -14,9 +14,9 @@ use super::Tool;
 use crate::arguments::{Nodes, ensure_usage};
 use crate::client::{Client, Result, check};
 use crate::output::{Output, joined};
-pub(super) use wanted::principal;
-use wanted::{Bindings, Wanted};
-use words::{ANY, Entry, LITERAL, Pattern};
+use model::{ANY, Entry, LITERAL, Pattern};
+pub(super) use options::principal;
+use options::{Bindings, Wanted};
 
 /// Lists, adds and removes ACLs.
 #[derive(Debug, Parser)]

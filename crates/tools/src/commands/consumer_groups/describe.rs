@@ -7,8 +7,8 @@ use ottla_wire::Str;
 use serde_json::json;
 
 use crate::client::{Client, Committed, Group, LATEST, Member, Result};
-use crate::commands::any_group::Verbs;
-use crate::commands::any_group::table::{fixed, grown, listed, table};
+use crate::commands::group_common::Verbs;
+use crate::commands::group_common::table::{fixed, grown, listed, table};
 use crate::output::{Output, or};
 use crate::partition::TopicPartition;
 

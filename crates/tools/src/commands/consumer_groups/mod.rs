@@ -7,7 +7,9 @@ use ottla_wire::Str;
 use serde_json::json;
 
 use super::Tool;
-use super::any_group::{Kind, Offsets, Verbs, chosen_words, committed, delete, found, group_type, is_active};
+use super::group_common::{
+    Kind, Offsets, Verbs, chosen_words, committed, delete, found, group_type, is_active,
+};
 use crate::arguments::{Nodes, ensure_usage};
 use crate::client::Client;
 use crate::output::{Output, row, width};

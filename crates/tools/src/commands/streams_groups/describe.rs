@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::{described, topology};
 use crate::client::{Client, EARLIEST, LATEST, Node, Result};
 use crate::commands::Told;
-use crate::commands::any_group::Verbs;
-use crate::commands::any_group::table::{fixed, grown, table};
+use crate::commands::group_common::Verbs;
+use crate::commands::group_common::table::{fixed, grown, table};
 use crate::output::{Output, joined, or};
 
 /// The status that means that the broker's plugin failed to return the topology description.

@@ -11,7 +11,7 @@ use ottla_wire::messages::streams_group_describe_response::DescribedGroup;
 use serde_json::json;
 
 use super::Tool;
-use super::any_group::{Kind, Offsets, Verbs, committed, complain, delete, found, is_active};
+use super::group_common::{Kind, Offsets, Verbs, committed, complain, delete, found, is_active};
 use crate::arguments::{Brokers, ensure_usage};
 use crate::client::{Client, Result, check};
 use crate::output::{Output, joined};

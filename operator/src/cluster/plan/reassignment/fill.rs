@@ -7,8 +7,8 @@
 
 use super::{
     layout::{Layout, Move, Part},
-    leading::{Path, lead, of_topic, path},
-    room::Room,
+    leaders::{Path, lead, of_topic, path},
+    slots::Room,
 };
 use std::{
     cmp::{Ordering, Reverse},

@@ -1,7 +1,7 @@
 //! The target replica assignment: each partition's brokers once all ongoing reassignments have finished, and
 //! the resulting counts per broker.
 
-use super::{room::Room, target_replicas};
+use super::{slots::Room, target_replicas};
 use ottla_quorum::image::MetadataImage;
 use ottla_wire::Str;
 use std::{

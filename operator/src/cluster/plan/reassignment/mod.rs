@@ -7,33 +7,33 @@
 //! being killed at any point.
 
 mod balance;
-mod empty;
+mod drain;
 mod fill;
+mod inputs;
 mod layout;
-mod leading;
+mod leaders;
+mod ongoing;
 mod resize;
-mod room;
 pub mod settings;
-mod situation;
-mod under_way;
+mod slots;
 
+pub use inputs::Situation;
 pub use layout::Move;
 pub use resize::headed_for;
-pub use situation::Situation;
 
 use crate::{
     cluster::spec::reassignment::Reassignment, context::ReplicationFactors, kafka::Setting, metadata,
 };
 use layout::Layout;
+use ongoing::UnderWay;
 use ottla_api::{
     balance::BalanceStatus,
     reassignment::{ReassignmentStatus, Rebalance},
 };
 use ottla_quorum::{MetadataImage, image::PartitionImage};
 use ottla_wire::Str;
-use room::Room;
+use slots::Room;
 use std::collections::BTreeSet;
-use under_way::UnderWay;
 
 /// The reassignment actions of one reconciliation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -212,7 +212,7 @@ fn next(
     let mut layout = Layout::new(inputs.image, &inputs.takers());
     let mut slots = Room::beside(ongoing.going.len(), ongoing.going.iter().flat_map(Move::added));
     let mut begin = resize::moves(&mut layout, factors, &mut slots);
-    begin.extend(empty::moves(&mut layout, leaving, &mut slots));
+    begin.extend(drain::moves(&mut layout, leaving, &mut slots));
 
     let is_idle = begin.is_empty() && inputs.leaving.is_empty() && are_leaders_elected;
     if !is_idle || filling.is_empty() || inputs.given.rebalance == Rebalance::Never {

@@ -1,7 +1,7 @@
 //! Property tests on random clusters, with added and removed brokers, replication factor changes, operator
 //! crashes and manual reassignments. Invariants are checked after every step and at the end.
 
-use super::{layout::Move, room::AT_ONCE, world::World, *};
+use super::{layout::Move, slots::AT_ONCE, world::World, *};
 use crate::fixtures::Dice;
 use ottla_quorum::image::ConfigResource;
 use std::collections::BTreeMap;

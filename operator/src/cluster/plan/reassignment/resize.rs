@@ -3,7 +3,7 @@
 
 use super::{
     layout::{Layout, Move, Part},
-    room::Room,
+    slots::Room,
 };
 use crate::context::ReplicationFactors;
 use ottla_quorum::{MetadataImage, image::PartitionImage};

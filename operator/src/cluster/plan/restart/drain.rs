@@ -4,7 +4,7 @@
 
 use super::{
     Plan, ephemeral, risk,
-    turn::{can_restart, order},
+    selection::{can_restart, order},
     view::View,
 };
 use crate::{

@@ -16,7 +16,7 @@ pub mod gate;
 mod leadership;
 mod new_nodes;
 mod risk;
-mod turn;
+mod selection;
 mod view;
 
 pub use drain::is_wished as is_drain_in_progress;
@@ -24,7 +24,7 @@ pub use drain::is_wished as is_drain_in_progress;
 use super::{roles, size_defaults};
 use crate::{
     cluster::{
-        build::{self, Workload, kept::Keeps},
+        build::{self, Workload, pinned::Keeps},
         observe::{KafkaState, Observed, pod},
         spec::ValidatedCluster,
     },
@@ -42,8 +42,8 @@ use ottla_api::{
     rollout::{PlanStatus, PlannedRestart, RolloutState, RolloutStatus},
 };
 use ottla_wire::Str;
+use selection::{RestartBatch, can_restart, next, order};
 use std::collections::{BTreeMap, BTreeSet};
-use turn::{RestartBatch, can_restart, next, order};
 use view::{Change, View, views};
 
 /// The restart actions of one reconciliation.

@@ -1,10 +1,10 @@
 //! The restart planner's view of one node: its desired state, its observed state, and how they differ.
 
-use super::turn::SETTLING;
+use super::selection::SETTLING;
 use crate::cluster::{
     build::{
         NodeWorkload, Workload,
-        kept::{self, Keeps},
+        pinned::{self, Keeps},
     },
     observe::{
         Observed,
@@ -85,14 +85,14 @@ pub fn views<'a>(
 
 impl<'a> View<'a> {
     fn new(node: &'a Node, rendered: &'a NodeWorkload, observed: &'a Observed) -> Self {
-        let set = kept::present(&node.name, observed);
+        let set = pinned::present(&node.name, observed);
         let is_lost = set.is_some() && observed.stateful_sets.iter().all(|s| s.name_any() != node.name);
         let name = names::pod(&node.name);
         let pod = observed.pods.iter().find(|p| p.name_any() == name);
         let config_map = observed.config_maps.iter().find(|m| m.name_any() == node.name);
         let change = set.map_or(Change::None, |set| change(set, &rendered.stateful_set));
         let last_ready_template =
-            kept::noted(rendered, observed).and_then(|annotations| annotations.get(names::SERVED));
+            pinned::noted(rendered, observed).and_then(|annotations| annotations.get(names::SERVED));
 
         let rack = None;
         let is_outdated = false;
@@ -193,7 +193,7 @@ impl<'a> View<'a> {
             .metadata
             .as_ref()
             .and_then(|metadata| metadata.annotations.as_ref()?.get(names::FORMATS));
-        let is_due = self.is_lost || formats != kept::to_format(template, self.node).as_ref();
+        let is_due = self.is_lost || formats != pinned::to_format(template, self.node).as_ref();
         is_due.then_some(Keeps::Present)
     }
 

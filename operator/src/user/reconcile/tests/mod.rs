@@ -49,8 +49,8 @@ use std::{
     },
 };
 
-mod looks;
 mod revocations;
+mod secret_checks;
 mod tombstones;
 
 /// The state of the mock API server and broker, and the requests that they received.

@@ -1,11 +1,11 @@
 //! Scenario tests of a shard: visibility before and after replication, expiry and replay.
 
 mod admin;
+mod configs;
 pub(crate) mod consumers;
 mod proptests;
 mod shares;
 mod streams;
-mod times;
 
 use ottla_config::Config;
 use ottla_wire::{ErrorCode, Uuid};

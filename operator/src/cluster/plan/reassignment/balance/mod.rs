@@ -5,7 +5,7 @@ mod model;
 mod report;
 mod search;
 
-use super::{Move, Situation, headed_for, name, parse_name, room::Room, under_way::UnderWay};
+use super::{Move, Situation, headed_for, name, ongoing::UnderWay, parse_name, slots::Room};
 use crate::cluster::spec::reassignment::BalanceSettings;
 use model::{BalanceStep, Goal, LoadModel};
 use ottla_api::balance::{BalanceMode, BalanceStatus};

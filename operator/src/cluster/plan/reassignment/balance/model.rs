@@ -1,6 +1,6 @@
 //! Partitions and brokers with their load, as they will be when all reassignments are complete.
 
-use super::super::{Situation, leading, target_replicas};
+use super::super::{Situation, leaders, target_replicas};
 use crate::{
     cluster::spec::reassignment::BalanceSettings,
     context::load::{BrokerSpace, ClusterLoad, PartitionLoad},
@@ -159,7 +159,7 @@ impl LoadModel {
         self.count(step.partition, false);
         if let Some(PartitionModel { replicas, .. }) = self.partitions.get_mut(step.partition) {
             match step.goal {
-                Goal::Traffic => leading::lead(replicas, step.to),
+                Goal::Traffic => leaders::lead(replicas, step.to),
                 Goal::Disk => replicas.iter_mut().filter(|id| **id == step.from).for_each(|id| *id = step.to),
             }
         }

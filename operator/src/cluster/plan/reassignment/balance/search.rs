@@ -4,7 +4,7 @@
 //! change lowers those of traffic without changing disk usage.
 
 use super::{
-    super::room::Room,
+    super::slots::Room,
     model::{BalanceStep, Goal, LoadLevel, LoadModel, PartitionModel},
 };
 use std::collections::{BTreeMap, BTreeSet};

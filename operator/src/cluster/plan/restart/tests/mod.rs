@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 mod approval;
 mod drain;
-mod mending;
 mod proptests;
+mod repair;
 mod resume;
 
 /// A cluster's spec, rendered workload, observed objects and Kafka state.

@@ -1,6 +1,6 @@
 //! Tests of consumer groups in a shard. `tests/differential` compares their error codes with Apache Kafka's.
 
-mod keys;
+mod configs;
 mod members;
 mod migration;
 mod records;

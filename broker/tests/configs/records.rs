@@ -6,7 +6,7 @@ use ottla_wire::batch::{BatchBuilder, Compression, Record, batches};
 use ottla_wire::{ErrorCode, Records};
 
 use crate::common::{batch, now_ms};
-use crate::keys::topic::{HOUR, Pairs, Topic, places, record, until};
+use crate::configs::topic::{HOUR, Pairs, Topic, places, record, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_batch_size_is_limited() {

@@ -3,8 +3,8 @@
 
 use super::{
     layout::{Layout, Move, Part},
-    leading::{lead, of_topic},
-    room::Room,
+    leaders::{lead, of_topic},
+    slots::Room,
 };
 use std::collections::BTreeSet;
 

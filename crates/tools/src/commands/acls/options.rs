@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 
-use super::words::{
+use super::model::{
     self, ALLOW, CLUSTER, DELEGATION_TOKEN, DENY, Entry, GROUP, LITERAL, Pattern, TOPIC, TRANSACTIONAL_ID,
     USER,
 };
@@ -44,10 +44,10 @@ pub struct Wanted {
     user_principal: Vec<String>,
     /// literal or prefixed. --list and --remove also accept any (both types) and match (all ACLs that apply
     /// to the name)
-    #[arg(long, value_name = "TYPE", default_value = "literal", value_parser = words::pattern_type)]
+    #[arg(long, value_name = "TYPE", default_value = "literal", value_parser = model::pattern_type)]
     pub resource_pattern_type: i8,
     /// Operation, such as Read, Write, Describe or AlterConfigs
-    #[arg(long, default_value = "All", value_parser = words::operation)]
+    #[arg(long, default_value = "All", value_parser = model::operation)]
     operation: Vec<i8>,
     /// Principal to allow, such as User:ada or User:*
     #[arg(long, value_name = "TYPE:NAME", conflicts_with = "list", value_parser = principal)]

@@ -18,7 +18,7 @@ use super::members::Generations;
 use super::topics::{ATOMIC, KEYED};
 use super::{Counters, Settings};
 use crate::partition::{Partition, TopicPartition};
-use crate::replication::answers::content;
+use crate::replication::test_support::content;
 
 /// The description of a violated invariant.
 pub(super) type Violation = String;

@@ -6,7 +6,7 @@ use ottla_wire::messages::describe_configs_request::DescribeConfigsResource;
 use super::*;
 use crate::common::now_ms;
 use crate::common::process::{Process, free_port};
-use crate::keys::topic::{HOUR, record};
+use crate::configs::topic::{HOUR, record};
 
 /// A tiered topic with four segments. The first is two hours old, and the others are new.
 async fn create_aged(client: &mut Client, topic: &str, configs: &[(&str, &str)]) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::common::now_ms;
-use crate::keys::topic::{HOUR, Pairs, SOON, Topic, first_tasks, places, record, until};
+use crate::configs::topic::{HOUR, Pairs, SOON, Topic, first_tasks, places, record, until};
 
 /// Observes flushes through the recovery point, which is the end of the flushed data.
 #[tokio::test(flavor = "multi_thread")]

@@ -9,7 +9,7 @@ use ottla_wire::messages::{
 
 use crate::common::pair::Pair;
 use crate::common::{Client, batch, fetch_request};
-use crate::keys::topic::{Pairs, until};
+use crate::configs::topic::{Pairs, until};
 
 const TOPIC: i8 = 2;
 pub const BROKER: i8 = 4;
@@ -194,7 +194,7 @@ async fn a_consumer_without_a_rack_gets_the_rack_of_its_subnet() {
     wait_for(&mut client, "a", 11, -1).await;
     assert_eq!(counts(), [true, true, false]);
 
-    crate::keys::topic::alter(&mut client, "", LISTENERS, Some("OTHER")).await.unwrap();
+    crate::configs::topic::alter(&mut client, "", LISTENERS, Some("OTHER")).await.unwrap();
     wait_for(&mut client, "", 12, -1).await;
     assert_eq!(counts(), [true; 3]);
     pair.stop().await;

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::common::process::{Process, free_port};
 use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, fetch_request, only_partition, produce_request};
-use crate::keys::network::is_served;
+use crate::configs::network::is_served;
 use crate::metrics::scrape;
 
 pub const USED: &str = "kafka_network_socketserver_memorypoolused";

@@ -6,7 +6,7 @@ use ottla_wire::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
 
 use super::*;
 use crate::common::pair::Pair;
-use crate::keys::topic::HOUR;
+use crate::configs::topic::HOUR;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn existing_data_is_never_overwritten() {

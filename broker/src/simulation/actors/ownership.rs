@@ -10,7 +10,7 @@ use ottla_coordinators::group::modern::{Partitions, TopicPartition};
 use ottla_coordinators::group::shard::Shard;
 use ottla_wire::Str;
 
-use crate::simulation::books::{Books, Violation, ensure};
+use crate::simulation::checker::{Books, Violation, ensure};
 
 pub(super) const GROUP: &str = "mixed";
 

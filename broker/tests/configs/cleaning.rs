@@ -7,7 +7,7 @@ use ottla_wire::ErrorCode;
 use ottla_wire::batch::{BatchBuilder, Record};
 
 use crate::common::now_ms;
-use crate::keys::topic::{HOUR, Pairs, Topic, alter, alter_topic, places, until};
+use crate::configs::topic::{HOUR, Pairs, Topic, alter, alter_topic, places, until};
 
 const OFTEN: (&str, &str) = ("log.cleaner.backoff.ms", "20");
 const CHECKPOINT: &str = "cleaner-offset-checkpoint";

@@ -12,7 +12,7 @@ use ottla_wire::messages::{
 use ottla_wire::{ErrorCode, Str};
 
 use crate::common::{Client, TestNode};
-use crate::keys::topic::{Topic, alter};
+use crate::configs::topic::{Topic, alter};
 
 async fn partitions(client: &mut Client, name: &str) -> Result<usize, ErrorCode> {
     let topic = MetadataRequestTopic { name: Some(Str::from(name)), ..Default::default() };

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
 use crate::common::TEST_TIMEOUT;
-use crate::keys::tls::Keys;
+use crate::configs::tls::Keys;
 
 /// Long enough for the node to read the available bytes and wait for more.
 const PAUSE: Duration = Duration::from_millis(5);

@@ -18,8 +18,8 @@ use ottla_wire::{ErrorCode, Str};
 use crate::common::pair::Pair;
 use crate::common::process::{Process, free_port};
 use crate::common::{Client, TEST_TIMEOUT, batch, node_on, only_partition, produce_request};
-use crate::keys::replication::{BROKER, set};
-use crate::keys::topic::until;
+use crate::configs::replication::{BROKER, set};
+use crate::configs::topic::until;
 
 const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 const PARTITIONS: i32 = 3;

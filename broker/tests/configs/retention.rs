@@ -5,7 +5,7 @@ use std::time::Duration;
 use ottla_wire::ErrorCode;
 
 use crate::common::{batch, now_ms};
-use crate::keys::topic::{HOUR, SOON, Topic, first_tasks, places, record, until};
+use crate::configs::topic::{HOUR, SOON, Topic, first_tasks, places, record, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_deleted_after_the_retention_time() {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use ottla_wire::ErrorCode;
 
-use crate::budgets;
 use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, now_ms};
-use crate::keys::network::{SHORT, is_served};
-use crate::keys::topic::{Topic, alter, record, until};
+use crate::configs::network::{SHORT, is_served};
+use crate::configs::topic::{Topic, alter, record, until};
+use crate::memory_limits;
 
 async fn served(node: &TestNode) -> Option<Client> {
     let mut client = node.client().await;
@@ -32,7 +32,7 @@ async fn connection_limits_apply_immediately() {
         ("1", OVERRIDES, "localhost:1"),
     ] {
         assert!(is_served(&mut node.client().await, TEST_TIMEOUT).await, "without a limit");
-        budgets::until(&node, budgets::OPEN, |open| open == 1).await;
+        memory_limits::until(&node, memory_limits::OPEN, |open| open == 1).await;
 
         alter(&mut first, broker, key, Some(value)).await.unwrap();
         assert!(served(&node).await.is_none(), "{key}");

@@ -3,7 +3,6 @@
 
 mod access;
 mod cleaning;
-mod closing;
 mod creation;
 mod dynamic;
 mod fetches;
@@ -18,6 +17,7 @@ pub mod replication;
 mod retention;
 mod revocation;
 mod sasl;
+mod security_reload;
 mod segments;
 mod telemetry;
 pub mod tls;

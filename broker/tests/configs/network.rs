@@ -9,8 +9,8 @@ use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::budgets;
 use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, fetch_request, produce_request};
+use crate::memory_limits;
 
 pub async fn is_served(client: &mut Client, timeout: Duration) -> bool {
     let round_trip = async {
@@ -81,7 +81,7 @@ async fn requests_share_the_configured_memory() {
         let mut first = node.client().await;
         first.socket.write_all(&1_000_000_i32.to_be_bytes()).await.unwrap();
         first.socket.write_all(&[0; 50_000]).await.unwrap();
-        budgets::until(&node, budgets::USED, |used| used > 0).await;
+        memory_limits::until(&node, memory_limits::USED, |used| used > 0).await;
 
         let request = produce_request("t", 0, batch(&["x".repeat(100_000).as_str()], None), -1);
         second.send(&request, 9).await;

@@ -51,7 +51,7 @@ pub(crate) trait BatchedRequest: Sized + Send + Sync + 'static {
     /// Identifies an item in the response. A request contains each key once, unless `SHARE_ROWS` is set.
     type Key: Eq + Hash;
     /// The result for one item.
-    type Answer: Send;
+    type Output: Send;
     /// The maximum number of requests in flight to one broker.
     const IN_FLIGHT: usize;
     /// Whether items with the same key share one row of a request.
@@ -72,13 +72,13 @@ pub(crate) trait BatchedRequest: Sized + Send + Sync + 'static {
     }
 
     /// Extracts one result per item.
-    fn answers(items: &[Self], response: &<Self::Request as Request>::Response) -> Vec<Self::Answer>;
+    fn answers(items: &[Self], response: &<Self::Request as Request>::Response) -> Vec<Self::Output>;
 }
 
 /// Handles a request on the local broker. Returns `None` once the broker is dropped.
 pub type Handler<R> = Box<dyn Fn(R) -> BoxFuture<'static, Option<<R as Request>::Response>> + Send + Sync>;
 
-type Reply<E> = oneshot::Sender<<E as BatchedRequest>::Answer>;
+type Reply<E> = oneshot::Sender<<E as BatchedRequest>::Output>;
 
 /// Sends batched requests of one type, with one queue per destination broker.
 #[doc(alias = "InterBrokerSendThread")]
@@ -107,7 +107,7 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
 
     /// Sends an item and returns its result, or `None` if the broker did not respond. The item is not sent if
     /// the future is dropped while it is queued.
-    pub(crate) async fn ask(self: &Arc<Self>, node: i32, item: E) -> Option<E::Answer> {
+    pub(crate) async fn ask(self: &Arc<Self>, node: i32, item: E) -> Option<E::Output> {
         if let Some((_, handler)) = self.here.get().filter(|(own, _)| *own == node) {
             let items = [item];
             return E::answers(&items, &handler(E::request(&items)).await?).pop();
@@ -159,7 +159,7 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
     }
 }
 
-async fn send<E: BatchedRequest>(peer: &mut impl Peer, items: &[E]) -> Result<Vec<E::Answer>, PeerError> {
+async fn send<E: BatchedRequest>(peer: &mut impl Peer, items: &[E]) -> Result<Vec<E::Output>, PeerError> {
     let start = Instant::now();
     match peer.call(|_| E::request(items)).await {
         Ok(response) => return Ok(E::answers(items, &response)),

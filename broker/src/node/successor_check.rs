@@ -78,7 +78,7 @@ struct SuccessorQuery {
 impl BatchedRequest for SuccessorQuery {
     type Request = OffsetForLeaderEpochRequest;
     type Key = TopicPartition;
-    type Answer = bool;
+    type Output = bool;
     const IN_FLIGHT: usize = 2;
 
     fn key(&self) -> TopicPartition {

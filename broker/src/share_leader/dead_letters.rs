@@ -259,7 +259,7 @@ impl BatchedRequest for Parcel {
     type Request = ProduceRequest;
     /// All batches share one key, so each gets its own request.
     type Key = ();
-    type Answer = Result<(), ErrorCode>;
+    type Output = Result<(), ErrorCode>;
     const IN_FLIGHT: usize = 4;
 
     fn key(&self) {}
@@ -286,7 +286,7 @@ impl BatchedRequest for Parcel {
         }
     }
 
-    fn answers(_: &[Self], response: &ProduceResponse) -> Vec<Self::Answer> {
+    fn answers(_: &[Self], response: &ProduceResponse) -> Vec<Self::Output> {
         let error = told(
             response
                 .responses

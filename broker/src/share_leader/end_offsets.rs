@@ -37,7 +37,7 @@ pub(super) struct Question(Str, i32);
 impl BatchedRequest for Question {
     type Request = ListOffsetsRequest;
     type Key = (Str, i32);
-    type Answer = Result<i64, ErrorCode>;
+    type Output = Result<i64, ErrorCode>;
     const IN_FLIGHT: usize = 1;
 
     fn key(&self) -> Self::Key {
@@ -59,7 +59,7 @@ impl BatchedRequest for Question {
         }
     }
 
-    fn answers(queries: &[Self], response: &ListOffsetsResponse) -> Vec<Self::Answer> {
+    fn answers(queries: &[Self], response: &ListOffsetsResponse) -> Vec<Self::Output> {
         let rows = response
             .topics
             .iter()

@@ -19,29 +19,29 @@ type Rows<T> = Vec<(Uuid, Vec<T>)>;
 /// A request to share coordinators.
 pub trait StateRequest: Request + Send + Sync + Sized + 'static {
     /// A row of the request.
-    type Asked: Clone + Send + Sync;
+    type RequestRow: Clone + Send + Sync;
     /// A row of the response.
-    type Told: Clone + Send;
+    type ResponseRow: Clone + Send;
 
     /// The request with these rows.
-    fn new(group: Str, rows: Rows<Self::Asked>) -> Self;
+    fn new(group: Str, rows: Rows<Self::RequestRow>) -> Self;
     /// The group and the rows.
-    fn into_rows(self) -> (Str, Rows<Self::Asked>);
+    fn into_rows(self) -> (Str, Rows<Self::RequestRow>);
     /// The response with these rows.
-    fn response(rows: Rows<Self::Told>) -> Self::Response;
+    fn response(rows: Rows<Self::ResponseRow>) -> Self::Response;
     /// Each row of a response, with its topic, its partition and its error code.
-    fn rows_of(response: &Self::Response) -> Vec<((Uuid, i32), i16, &Self::Told)>;
+    fn rows_of(response: &Self::Response) -> Vec<((Uuid, i32), i16, &Self::ResponseRow)>;
     /// The partition index of a request row.
-    fn partition(data: &Self::Asked) -> i32;
+    fn partition(data: &Self::RequestRow) -> i32;
     /// Builds a response row from the coordinator's result.
-    fn row(partition: i32, result: Result<Self::Told, ErrorCode>) -> Self::Told;
+    fn row(partition: i32, result: Result<Self::ResponseRow, ErrorCode>) -> Self::ResponseRow;
     /// Applies one row to the coordinator's state.
     fn decide(
         states: &mut ShareState,
         key: &Key,
-        data: Self::Asked,
+        data: Self::RequestRow,
         context: &mut WriteContext<ShareState>,
-    ) -> Result<Self::Told, ErrorCode>;
+    ) -> Result<Self::ResponseRow, ErrorCode>;
     /// Selects the sender for this request type.
     fn sender<C: Connect>(all: &Senders<C>) -> &StateSender<Self, C>;
 }
@@ -50,18 +50,18 @@ pub trait StateRequest: Request + Send + Sync + Sized + 'static {
 pub fn decide<R: StateRequest>(
     coordinator: &Coordinator<ShareState>,
     key: Key,
-    data: R::Asked,
-) -> impl Future<Output = Result<R::Told, ErrorCode>> + use<R> {
+    data: R::RequestRow,
+) -> impl Future<Output = Result<R::ResponseRow, ErrorCode>> + use<R> {
     coordinator.decide(&key.to_string(), move |states, context| R::decide(states, &key, data, context))
 }
 
 macro_rules! state_request {
     ($request:ty, $req:ident::$topic:ident, $resp:ident::$result:ident, $apply:ident, $sender:ident) => {
         impl StateRequest for $request {
-            type Asked = messages::$req::PartitionData;
-            type Told = messages::$resp::PartitionResult;
+            type RequestRow = messages::$req::PartitionData;
+            type ResponseRow = messages::$resp::PartitionResult;
 
-            fn new(group_id: Str, rows: Rows<Self::Asked>) -> Self {
+            fn new(group_id: Str, rows: Rows<Self::RequestRow>) -> Self {
                 let topic = |(topic_id, partitions)| messages::$req::$topic {
                     topic_id,
                     partitions,
@@ -70,14 +70,14 @@ macro_rules! state_request {
                 Self { group_id, topics: rows.into_iter().map(topic).collect(), ..Default::default() }
             }
 
-            fn into_rows(self) -> (Str, Rows<Self::Asked>) {
+            fn into_rows(self) -> (Str, Rows<Self::RequestRow>) {
                 (
                     self.group_id,
                     self.topics.into_iter().map(|topic| (topic.topic_id, topic.partitions)).collect(),
                 )
             }
 
-            fn response(rows: Rows<Self::Told>) -> Self::Response {
+            fn response(rows: Rows<Self::ResponseRow>) -> Self::Response {
                 let topic = |(topic_id, partitions)| messages::$resp::$result {
                     topic_id,
                     partitions,
@@ -86,7 +86,7 @@ macro_rules! state_request {
                 Self::Response { results: rows.into_iter().map(topic).collect(), ..Default::default() }
             }
 
-            fn rows_of(response: &Self::Response) -> Vec<((Uuid, i32), i16, &Self::Told)> {
+            fn rows_of(response: &Self::Response) -> Vec<((Uuid, i32), i16, &Self::ResponseRow)> {
                 let rows = response
                     .results
                     .iter()
@@ -94,25 +94,25 @@ macro_rules! state_request {
                 rows.map(|(topic_id, row)| ((topic_id, row.partition), row.error_code, row)).collect()
             }
 
-            fn partition(data: &Self::Asked) -> i32 {
+            fn partition(data: &Self::RequestRow) -> i32 {
                 data.partition
             }
 
-            fn row(partition: i32, result: Result<Self::Told, ErrorCode>) -> Self::Told {
-                let error_row = |error: ErrorCode| Self::Told {
+            fn row(partition: i32, result: Result<Self::ResponseRow, ErrorCode>) -> Self::ResponseRow {
+                let error_row = |error: ErrorCode| Self::ResponseRow {
                     error_code: error.code(),
                     error_message: Some(error.to_string().into()),
                     ..Default::default()
                 };
-                Self::Told { partition, ..result.unwrap_or_else(error_row) }
+                Self::ResponseRow { partition, ..result.unwrap_or_else(error_row) }
             }
 
             fn decide(
                 states: &mut ShareState,
                 key: &Key,
-                data: Self::Asked,
+                data: Self::RequestRow,
                 context: &mut WriteContext<ShareState>,
-            ) -> Result<Self::Told, ErrorCode> {
+            ) -> Result<Self::ResponseRow, ErrorCode> {
                 $apply(states, key, &data, context)
             }
 
@@ -159,14 +159,14 @@ state_request!(
     summaries
 );
 
-pub(super) type Asked<R> = <R as StateRequest>::Asked;
-pub(super) type Told<R> = <R as StateRequest>::Told;
-type Decided<R> = Result<Told<R>, ErrorCode>;
+pub(super) type RequestRow<R> = <R as StateRequest>::RequestRow;
+pub(super) type ResponseRow<R> = <R as StateRequest>::ResponseRow;
+type Decided<R> = Result<ResponseRow<R>, ErrorCode>;
 
 fn initialise(
     states: &mut ShareState,
     key: &Key,
-    data: &Asked<Initialize>,
+    data: &RequestRow<Initialize>,
     context: &mut WriteContext<ShareState>,
 ) -> Decided<Initialize> {
     states.initialise(key, data.state_epoch, data.start_offset, context).map(|()| Default::default())
@@ -175,13 +175,13 @@ fn initialise(
 fn read(
     states: &mut ShareState,
     key: &Key,
-    data: &Asked<Read>,
+    data: &RequestRow<Read>,
     context: &mut WriteContext<ShareState>,
 ) -> Decided<Read> {
     let state = states.read(key, data.leader_epoch, context)?;
     let state_batches =
         state_batches!(state.delivery_states() => messages::read_share_group_state_response::StateBatch);
-    Ok(Told::<Read> {
+    Ok(ResponseRow::<Read> {
         state_epoch: state.state_epoch,
         start_offset: state.start,
         state_batches,
@@ -192,7 +192,7 @@ fn read(
 fn write(
     states: &mut ShareState,
     key: &Key,
-    data: &Asked<Write>,
+    data: &RequestRow<Write>,
     context: &mut WriteContext<ShareState>,
 ) -> Decided<Write> {
     let start = data.start_offset;
@@ -204,7 +204,7 @@ fn write(
 fn delete(
     states: &mut ShareState,
     key: &Key,
-    _: &Asked<Delete>,
+    _: &RequestRow<Delete>,
     context: &mut WriteContext<ShareState>,
 ) -> Decided<Delete> {
     states.delete(key, context).map(|()| Default::default())
@@ -213,11 +213,11 @@ fn delete(
 fn summary(
     states: &ShareState,
     key: &Key,
-    _: &Asked<Summary>,
+    _: &RequestRow<Summary>,
     context: &WriteContext<ShareState>,
 ) -> Decided<Summary> {
-    let none = Told::<Summary> { start_offset: UNCHOSEN, ..Default::default() };
-    Ok(states.summary(key, context)?.map_or(none, |state| Told::<Summary> {
+    let none = ResponseRow::<Summary> { start_offset: UNCHOSEN, ..Default::default() };
+    Ok(states.summary(key, context)?.map_or(none, |state| ResponseRow::<Summary> {
         state_epoch: state.state_epoch,
         leader_epoch: state.leader_epoch,
         start_offset: state.start,

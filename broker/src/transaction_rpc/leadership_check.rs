@@ -128,7 +128,7 @@ struct Question {
 impl BatchedRequest for Question {
     type Request = OffsetForLeaderEpochRequest;
     type Key = ();
-    type Answer = bool;
+    type Output = bool;
     const IN_FLIGHT: usize = 2;
     const SHARE_ROWS: bool = true;
 

@@ -212,7 +212,7 @@ impl Delivery {
 impl BatchedRequest for Delivery {
     type Request = WriteTxnMarkersRequest;
     type Key = i64;
-    type Answer = Vec<ErrorCode>;
+    type Output = Vec<ErrorCode>;
     /// A response waits for its slowest partition to replicate, which should not delay other markers.
     const IN_FLIGHT: usize = 4;
 

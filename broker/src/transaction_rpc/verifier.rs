@@ -144,7 +144,7 @@ fn coordinator(image: &MetadataImage, transactional_id: &str) -> Option<i32> {
 impl BatchedRequest for Question {
     type Request = AddPartitionsToTxnRequest;
     type Key = Str;
-    type Answer = Vec<ErrorCode>;
+    type Output = Vec<ErrorCode>;
     const IN_FLIGHT: usize = 1;
 
     fn key(&self) -> Str {

@@ -26,7 +26,7 @@ use tokio::sync::OnceCell;
 
 use super::key_locks::{KeyGuard, KeyLocks};
 use super::patiently;
-use super::requests::{Asked, StateRequest, Told, decide};
+use super::requests::{RequestRow, ResponseRow, StateRequest, decide};
 use crate::cluster_client::inter_broker_sender::{
     BatchedRequest, Images, InterBrokerSender, leader, told, until,
 };
@@ -88,7 +88,10 @@ impl<C: Connect + Clone> Persister<C> {
     ) -> BTreeMap<TopicPartition, Result<(), ErrorCode>> {
         let state_epoch = request.state_epoch;
         let row = |((topic_id, partition), start_offset)| {
-            (topic_id, Asked::<Initialize> { partition, state_epoch, start_offset, ..Default::default() })
+            (
+                topic_id,
+                RequestRow::<Initialize> { partition, state_epoch, start_offset, ..Default::default() },
+            )
         };
         self.ask_all::<Initialize, _>(group, request.starts.clone().into_iter().map(row), drop).await
     }
@@ -100,7 +103,7 @@ impl<C: Connect + Clone> Persister<C> {
         partitions: &Partitions,
     ) -> BTreeMap<TopicPartition, Result<(), ErrorCode>> {
         let row =
-            |&(topic_id, partition): &_| (topic_id, Asked::<Delete> { partition, ..Default::default() });
+            |&(topic_id, partition): &_| (topic_id, RequestRow::<Delete> { partition, ..Default::default() });
         self.ask_all::<Delete, _>(group, partitions.iter().map(row).collect::<Vec<_>>(), drop).await
     }
 
@@ -109,16 +112,20 @@ impl<C: Connect + Clone> Persister<C> {
         &self,
         group: &Str,
         partitions: &Partitions,
-    ) -> BTreeMap<TopicPartition, Result<Told<Summary>, ErrorCode>> {
-        let row =
-            |&(topic_id, partition): &_| (topic_id, Asked::<Summary> { partition, ..Default::default() });
+    ) -> BTreeMap<TopicPartition, Result<ResponseRow<Summary>, ErrorCode>> {
+        let row = |&(topic_id, partition): &_| {
+            (topic_id, RequestRow::<Summary> { partition, ..Default::default() })
+        };
         self.ask_all::<Summary, _>(group, partitions.iter().map(row).collect::<Vec<_>>(), |summary| summary)
             .await
     }
 
-    pub(crate) async fn read(&self, key: &Key, leader_epoch: i32) -> Result<Told<Read>, ErrorCode> {
-        self.ask::<Read>(key, Asked::<Read> { partition: key.partition, leader_epoch, ..Default::default() })
-            .await
+    pub(crate) async fn read(&self, key: &Key, leader_epoch: i32) -> Result<ResponseRow<Read>, ErrorCode> {
+        self.ask::<Read>(
+            key,
+            RequestRow::<Read> { partition: key.partition, leader_epoch, ..Default::default() },
+        )
+        .await
     }
 
     pub(crate) async fn write(
@@ -127,7 +134,7 @@ impl<C: Connect + Clone> Persister<C> {
         (leader_epoch, state_epoch): (i32, i32),
         update: &Update,
     ) -> Result<(), ErrorCode> {
-        let row = Asked::<Write> {
+        let row = RequestRow::<Write> {
             partition: key.partition,
             state_epoch,
             leader_epoch,
@@ -142,10 +149,10 @@ impl<C: Connect + Clone> Persister<C> {
     async fn ask_all<R: StateRequest, T>(
         &self,
         group: &Str,
-        rows: impl IntoIterator<Item = (Uuid, R::Asked)>,
-        convert: fn(R::Told) -> T,
+        rows: impl IntoIterator<Item = (Uuid, R::RequestRow)>,
+        convert: fn(R::ResponseRow) -> T,
     ) -> BTreeMap<TopicPartition, Result<T, ErrorCode>> {
-        let send = |(topic_id, data): (Uuid, R::Asked)| async move {
+        let send = |(topic_id, data): (Uuid, R::RequestRow)| async move {
             let key = Key { group: group.clone(), topic_id, partition: R::partition(&data) };
             ((topic_id, key.partition), self.ask::<R>(&key, data).await.map(convert))
         };
@@ -154,7 +161,11 @@ impl<C: Connect + Clone> Persister<C> {
     }
 
     /// Sends one row, with retries. Fails with COORDINATOR_NOT_AVAILABLE if the retries time out.
-    async fn ask<R: StateRequest>(&self, key: &Key, data: R::Asked) -> Result<R::Told, ErrorCode> {
+    async fn ask<R: StateRequest>(
+        &self,
+        key: &Key,
+        data: R::RequestRow,
+    ) -> Result<R::ResponseRow, ErrorCode> {
         let is_retriable = |error| match error {
             // The coordinator's metadata may be behind.
             ErrorCode::UnknownTopicOrPartition => self
@@ -186,7 +197,7 @@ impl<C: Connect + Clone> Persister<C> {
         Some(Arc::new(Box::pin(self.locks.lock(key)).await))
     }
 
-    async fn ask_once<R: StateRequest>(&self, row: Row<R>) -> Result<R::Told, ErrorCode> {
+    async fn ask_once<R: StateRequest>(&self, row: Row<R>) -> Result<R::ResponseRow, ErrorCode> {
         let text = row.key.to_string();
         let found = coordinator(&self.images.borrow(), &text);
         match found {
@@ -203,7 +214,7 @@ impl<C: Connect + Clone> Persister<C> {
         node: i32,
         text: &str,
         row: Row<R>,
-    ) -> Result<R::Told, ErrorCode> {
+    ) -> Result<R::ResponseRow, ErrorCode> {
         tokio::select! {
             biased;
             result = R::sender(&self.senders).0.ask(node, row) => result.unwrap_or(Err(ErrorCode::NetworkException)),
@@ -228,7 +239,7 @@ fn coordinator(image: &MetadataImage, key: &str) -> Option<i32> {
 /// A queued or in-flight request row.
 struct Row<R: StateRequest> {
     key: Key,
-    asked: R::Asked,
+    asked: R::RequestRow,
     /// The sender keeps a row until its request has ended, even if the caller has stopped waiting.
     _guard: Option<Arc<KeyGuard>>,
 }
@@ -236,7 +247,7 @@ struct Row<R: StateRequest> {
 impl<R: StateRequest> BatchedRequest for Row<R> {
     type Request = R;
     type Key = TopicPartition;
-    type Answer = Result<R::Told, ErrorCode>;
+    type Output = Result<R::ResponseRow, ErrorCode>;
     const IN_FLIGHT: usize = 4;
 
     fn key(&self) -> TopicPartition {
@@ -256,7 +267,7 @@ impl<R: StateRequest> BatchedRequest for Row<R> {
         )
     }
 
-    fn answers(rows: &[Self], response: &<R as Request>::Response) -> Vec<Self::Answer> {
+    fn answers(rows: &[Self], response: &<R as Request>::Response) -> Vec<Self::Output> {
         let found: HashMap<_, _> =
             R::rows_of(response).into_iter().map(|(partition, code, row)| (partition, (code, row))).collect();
         let result_for = |row: &Self| match found.get(&row.key()) {

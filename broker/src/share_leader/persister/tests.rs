@@ -116,8 +116,8 @@ fn image(ports: &[u16], leader: i32) -> Arc<MetadataImage> {
 }
 
 async fn serve(node: i32, mut stream: TcpStream, arrived: mpsc::UnboundedSender<Arrival>) {
-    fn success<R: StateRequest<Told: Default>>() -> R::Response {
-        R::response(vec![(TOPIC_ID, vec![R::Told::default()])])
+    fn success<R: StateRequest<ResponseRow: Default>>() -> R::Response {
+        R::response(vec![(TOPIC_ID, vec![R::ResponseRow::default()])])
     }
 
     while let Ok(length) = stream.read_u32().await {

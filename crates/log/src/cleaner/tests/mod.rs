@@ -8,7 +8,6 @@ use super::*;
 use crate::compression;
 use crate::config::{CompressionLevels, LogConfig};
 use crate::disk::{Disk, StdDisk};
-use crate::error::LogError;
 use crate::log::{Log, Opening};
 use crate::testing::FaultyDisk;
 use crate::types::{LeaderEpoch, Offset, Origin, TimestampMs};
